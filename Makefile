@@ -110,7 +110,7 @@ controls: install-databases
 blind: install-test
 	@$(RUN) tests.support.campaigns.black_box $(or $(ARGS),5000)
 
-# Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="FOLDER NAME...".
+# Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="DIRECTORY NAME...".
 measured: install-databases
 	@$(RUN) tests.support.pages.probe $(or $(ARGS),results/measured)
 

@@ -1,4 +1,4 @@
-# Acked's own night on virtual machines: every mode against every failure, and against every variant of every fault.
+# Acked's own nightly run on virtual machines: every mode against every failure, and against every variant of every fault.
 # A run takes about a minute, so the single faults take turns.
 name: acked-vms
 budget: 270m

@@ -1,4 +1,4 @@
-# Acked's own night: the failures, the textbook cases with real processes and in simulation, and generated faults.
+# Acked's own nightly run: the failures, the example scenarios with real processes and in simulation, and generated faults.
 # The file mirror gets the failures and generated faults, too.
 name: acked
 budget: 60m
@@ -6,8 +6,8 @@ jobs: 2
 keep: {size: 300M}
 matrix:
   - {scenarios: matrix, backend: [local], seeds: {fixed: [], new: 1}}
-  - {scenarios: [textbook], backend: [local], share: 3}
-  - {scenarios: [textbook], backend: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
+  - {scenarios: [examples], backend: [local], share: 3}
+  - {scenarios: [examples], backend: [sim], seeds: {fixed: [1, 2, 3], new: 20}}
   - {generated: all, backend: [local], seeds: {fixed: []}, share: 10}
   - scenarios: matrix
     exclude: ["replica-lags.*"]

@@ -1,6 +1,6 @@
 """Runs `acked verify` with the options that this host needs to give a report, and with the user's.
 
-`acked verify` itself never changes the backend, and never forgives a skipped cell.
+`acked verify` itself never changes the backend, and never forgives a skipped test case.
 """
 
 import os
@@ -14,14 +14,14 @@ def choose(given: set[str]) -> tuple[list[str], str]:
     """Return the options to add to those that the user has `given`, and the line that explains them."""
     if given & {"--backend", "--node", "--nodes-file", "--help"}:
         return [], ""
-    with Scratch() as folder:
-        failed = [check for check in LocalBackend.probe_host(folder) if not check.ok]
+    with Scratch() as directory:
+        failed = [check for check in LocalBackend.probe_host(directory) if not check.ok]
     needed = [check.detail for check in failed if check.needed]
     if needed and "--system" not in given:
         return ["--backend=sim"], f"The matrix runs on simulated machines, because {'; '.join(needed)}\n"
     if failed and not needed:
         what, why = " or ".join(check.what for check in failed), failed[0].detail
-        return ["--allow-skipped"], f"The verdict leaves out the cells that need {what}, because {why}\n"
+        return ["--allow-skipped"], f"The verdict leaves out the test cases that need {what}, because {why}\n"
     return [], ""
 
 

@@ -1,4 +1,4 @@
-"""What the built-in faults share: access to abilities, and the same steps on several nodes.
+"""What the built-in faults share: access to capabilities, and the same steps on several nodes.
 
 Keeps nodes down for a fault, and restarts each node when the last such fault heals.
 
@@ -15,13 +15,13 @@ from msgspec import Meta
 from harness.api import (
     CrashPoints,
     Draws,
+    Evidence,
     Fault,
     HarnessError,
     Killable,
     Options,
     Point,
     PowerControl,
-    Proof,
     SettingError,
     World,
     database_pids,
@@ -32,7 +32,7 @@ from harness.text import first_few
 
 
 class Downtime:
-    """The nodes that one fault holds down during one episode (`World.hold`).
+    """The nodes that one fault holds down during one injection (`World.hold`).
 
     Call `begin`, take the node down, and then call `confirm`. `end` is safe after any of these steps.
     Calling `end` again retries a start that failed.
@@ -42,7 +42,7 @@ class Downtime:
         self._held: set[str] = set()
         self._emptied: dict[str, bool] = {}
         self._to_start: set[str] = set()
-        self._ended: dict[str, Proof] = {}
+        self._ended: dict[str, Evidence] = {}
 
     async def begin(self, world: World, name: str) -> None:
         """Hold a node, unless it holds it already; call before anything is broken on it."""
@@ -54,7 +54,7 @@ class Downtime:
         """Note that the injection is complete on a node. Without `emptied`, the server may still run there."""
         self._emptied[name] = emptied
 
-    async def end(self, world: World, name: str) -> Proof:
+    async def end(self, world: World, name: str) -> Evidence:
         """Release a node and return the evidence of its restart; raises what the system's `start` raises.
 
         If another fault still holds the node, it stays down, and the heal counts as done.
@@ -62,7 +62,7 @@ class Downtime:
         if name in self._to_start:
             await self.begin(world, name)
         if name not in self._held:
-            return self._ended.get(name, Proof(what=f"{name} had not been touched", shown=True))
+            return self._ended.get(name, Evidence(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
         if name not in self._emptied and isinstance(machine, Killable):
             await machine.kill()  # the injection was cut short: half of the processes may be gone
@@ -76,26 +76,26 @@ class Downtime:
         started = await world.release(name)
         self._to_start.discard(name)
         if not started:
-            proof = Proof(what=f"{name} released; another fault still keeps it down", shown=True)
+            evidence = Evidence(what=f"{name} released; another fault still keeps it down", shown=True)
         else:
             pids = sorted(await database_pids(world.system, machine))
             what = (
                 f"{name} runs{again}, {listing(pids)}" if pids else f"nothing runs on {name} after its start"
             )
-            proof = Proof(what=what, shown=bool(pids))
-        self._ended[name] = proof
-        return proof
+            evidence = Evidence(what=what, shown=bool(pids))
+        self._ended[name] = evidence
+        return evidence
 
 
-async def revive(world: World, name: str, *, on: str = "") -> Proof:
+async def revive(world: World, name: str, *, on: str = "") -> Evidence:
     """Start the system on a node where it has ended by itself; one that runs is left alone."""
     if await database_pids(world.system, world.machine(name)):
-        return Proof(what=f"{name} runs", shown=True)
+        return Evidence(what=f"{name} runs", shown=True)
     downtime = Downtime()
     await downtime.begin(world, name)
     downtime.confirm(name)
-    proof = await downtime.end(world, name)
-    return Proof(what=f"{proof.what}, on {on}", shown=proof.shown) if on else proof
+    evidence = await downtime.end(world, name)
+    return Evidence(what=f"{evidence.what}, on {on}", shown=evidence.shown) if on else evidence
 
 
 def listing(pids: list[int]) -> str:
@@ -104,13 +104,13 @@ def listing(pids: list[int]) -> str:
 
 
 T = TypeVar("T")
-Proofs = Proof | tuple[Proof, ...]
+EvidenceItems = Evidence | tuple[Evidence, ...]
 
 
-def able(subject: object, ability: Callable[..., T]) -> T:
-    """Return a machine or a cluster as the ability protocol that the fault lists in its `needs`."""
-    if not isinstance(subject, cast(type, ability)):
-        raise HarnessError(f"{type(subject).__name__} lacks the ability {ability.__name__}")
+def able(subject: object, capability: Callable[..., T]) -> T:
+    """Return a machine or a cluster as the capability protocol that the fault lists in its `needs`."""
+    if not isinstance(subject, cast(type, capability)):
+        raise HarnessError(f"{type(subject).__name__} lacks the capability {capability.__name__}")
     return cast(T, subject)
 
 
@@ -123,17 +123,17 @@ async def is_off(world: World, name: str) -> bool:
 class NodeFault(Fault):
     """A fault that takes each step on all of its targets at the same time."""
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._inject_on(world, name) for name in targets)
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return await all_evidence(self._inject_on(world, name) for name in targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._heal_on(world, name) for name in targets)
-
-    @abstractmethod
-    async def _inject_on(self, world: World, name: str) -> Proofs: ...
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return await all_evidence(self._heal_on(world, name) for name in targets)
 
     @abstractmethod
-    async def _heal_on(self, world: World, name: str) -> Proofs: ...
+    async def _inject_on(self, world: World, name: str) -> EvidenceItems: ...
+
+    @abstractmethod
+    async def _heal_on(self, world: World, name: str) -> EvidenceItems: ...
 
     @cached_property
     def _touched(self) -> set[str]:
@@ -145,10 +145,10 @@ class NodeFault(Fault):
         return Downtime()
 
 
-async def all_proofs(steps: Iterable[Awaitable[Proofs]]) -> tuple[Proof, ...]:
+async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
     """Run the steps at the same time, and return their proofs in order."""
     found = await together(steps)
-    return tuple(proof for each in found for proof in (each if isinstance(each, tuple) else (each,)))
+    return tuple(evidence for each in found for evidence in (each if isinstance(each, tuple) else (each,)))
 
 
 class CrashOptions(Options, frozen=True):

@@ -5,14 +5,14 @@ from collections.abc import Collection
 
 from faults.base import Downtime, able
 from harness.api import (
-    Ability,
+    Capability,
     Effect,
+    Evidence,
     Failover,
     Fault,
     Killable,
     NodeError,
     Pin,
-    Proof,
     ReplicaGroup,
     Role,
     System,
@@ -31,7 +31,7 @@ class PinClients(Fault):
     its old role. At the heal, the operator stops such a primary and lets it rejoin.
     """
 
-    needs: tuple[Ability, ...] = (Killable,)
+    needs: tuple[Capability, ...] = (Killable,)
     _system: System | None = None
     _pins: tuple[Pin, ...] = ()
 
@@ -44,22 +44,22 @@ class PinClients(Fault):
         operated = self._system is not None and ReplicaGroup.of(self._system)
         return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self._pins = tuple(map(Pin, targets))
         _set_pins(world, [*world.pins, *self._pins])
         if group := ReplicaGroup.of(world.system):
             group.leave_alone(*targets)
         return ()
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return tuple(
-            Proof(what=f"clients sent {plural(pin.writes, 'write')} to {pin.node}", shown=True)
+            Evidence(what=f"clients sent {plural(pin.writes, 'write')} to {pin.node}", shown=True)
             if pin.writes
             else idle(f"no client sent a write to {pin.node}", pin.node)
             for pin in self._pins
         )
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         _set_pins(world, [pin for pin in world.pins if pin not in self._pins])
         return await together(_release(world, name) for name in targets)
 
@@ -68,20 +68,22 @@ def _set_pins(world: World, pins: list[Pin]) -> None:
     world.pins[:], world.system.pinned = pins, {pin.node for pin in pins}
 
 
-async def _release(world: World, name: str) -> Proof:
+async def _release(world: World, name: str) -> Evidence:
     if name in world.system.pinned:
-        return Proof(what=f"another fault still keeps clients with {name}", shown=True)
+        return Evidence(what=f"another fault still keeps clients with {name}", shown=True)
     stopped = f"Acked's operator stopped the old primary {name}"
     if group := ReplicaGroup.of(world.system):
         if await group.take_back(name):
-            return Proof(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
+            return Evidence(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
     elif world.system.contract().failover.kind is Failover.MANUAL and await _has_rival(world, name):
         downtime = Downtime()
         await downtime.begin(world, name)
         await able(world.machine(name), Killable).kill()
-        proof = await downtime.end(world, name)
-        return Proof(what=f"{stopped}, and left its data to the system; {proof.what}", shown=proof.shown)
-    return Proof(what=f"clients are free to leave {name}", shown=True)
+        evidence = await downtime.end(world, name)
+        return Evidence(
+            what=f"{stopped}, and left its data to the system; {evidence.what}", shown=evidence.shown
+        )
+    return Evidence(what=f"clients are free to leave {name}", shown=True)
 
 
 async def _has_rival(world: World, name: str) -> bool:

@@ -8,12 +8,12 @@ from msgspec import Meta
 
 from faults.base import NodeFault, able
 from harness.api import (
-    Ability,
+    Capability,
     Clocks,
     Draws,
     Effect,
+    Evidence,
     Options,
-    Proof,
     SettingError,
     World,
 )
@@ -42,7 +42,7 @@ class _DriftOptions(Options, frozen=True):
 class ClockDrift(NodeFault):
     """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too."""
 
-    needs: tuple[Ability, ...] = (Clocks,)
+    needs: tuple[Capability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
@@ -58,26 +58,26 @@ class ClockDrift(NodeFault):
         if not self._ppm:
             raise SettingError("ppm", "ppm cannot be 0: the clocks would not drift")
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
             self._touched.add(name)
             await able(world.machine(name), Clocks).set_drift(self.key, self._ppm)
             return _changed(name, await _rate_ppm(world, name) - before, self._ppm)
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
-            return Proof(what=f"{name} had not been touched", shown=True)
+            return Evidence(what=f"{name} had not been touched", shown=True)
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
             await able(world.machine(name), Clocks).set_drift(self.key, 0)
-            proof = _changed(name, await _rate_ppm(world, name) - before, -self._ppm)
+            evidence = _changed(name, await _rate_ppm(world, name) - before, -self._ppm)
         self._touched.discard(name)
-        return proof
+        return evidence
 
 
 def _draw_jump(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a jump in either direction: within a time-out, beyond one, or by an hour."""
+    """Draw a jump in either direction: within a timeout, beyond one, or by an hour."""
     by_s = draws.choice((-1, 1)) * draws.choice((0.3, 3, 3600))
     return InjectionSpec(target=draws.choice(ONE), options={"by_s": by_s})
 
@@ -91,7 +91,7 @@ class _JumpOptions(Options, frozen=True):
 class ClockJump(NodeFault):
     """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way."""
 
-    needs: tuple[Ability, ...] = (Clocks,)
+    needs: tuple[Capability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_jump)
     in_matrix = Column(
@@ -108,17 +108,17 @@ class ClockJump(NodeFault):
             raise SettingError("by_s", f"by_s is at least 0.001 seconds, forward or back, not {by_s!r}")
         self._by_ns = round(by_s * _NS)
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         self._touched.add(name)
         return await self._jump(world, name, self._by_ns)
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
-            return Proof(what=f"{name} had not been touched", shown=True)
+            return Evidence(what=f"{name} had not been touched", shown=True)
         self._touched.discard(name)
         return await self._jump(world, name, -self._by_ns)
 
-    async def _jump(self, world: World, name: str, by_ns: int) -> Proof:
+    async def _jump(self, world: World, name: str, by_ns: int) -> Evidence:
         clocks = able(world.machine(name), Clocks)
         async with world.alone(name, "clocks"):
             before = await clocks.read_clocks()
@@ -127,7 +127,7 @@ class ClockJump(NodeFault):
         ahead_ns = (after.wall_ns - before.wall_ns) - (after.monotonic_ns - before.monotonic_ns)
         what = f"{name}: the wall clock went {ahead_ns / 1e9:+.3f} s, the monotonic clock did not"
         steady = after.monotonic_ns >= before.monotonic_ns
-        return Proof(what=what, shown=steady and abs(ahead_ns - by_ns) < abs(by_ns) // 10)
+        return Evidence(what=what, shown=steady and abs(ahead_ns - by_ns) < abs(by_ns) // 10)
 
 
 async def _rate_ppm(world: World, name: str) -> float:
@@ -139,6 +139,6 @@ async def _rate_ppm(world: World, name: str) -> float:
     return ((last.monotonic_ns - first.monotonic_ns) / 1e9 / passed_s - 1) * _MILLION
 
 
-def _changed(name: str, measured: float, wanted: int) -> Proof:
+def _changed(name: str, measured: float, wanted: int) -> Evidence:
     what = f"{name}: its clock runs {measured:+.0f} millionths faster than before"
-    return Proof(what=what, shown=abs(measured - wanted) <= abs(wanted) / 10)
+    return Evidence(what=what, shown=abs(measured - wanted) <= abs(wanted) / 10)

@@ -13,17 +13,17 @@ from msgspec import Meta
 
 from faults.base import NodeFault, T, able, is_off, revive
 from harness.api import (
-    Ability,
+    Capability,
     CountsUse,
     DiskFault,
     DiskProbe,
     Draws,
     Effect,
+    Evidence,
     FaultyDisk,
     NodeError,
     Options,
     OwnTime,
-    Proof,
     RepairableDisk,
     RottingDisk,
     StallsFlushes,
@@ -44,7 +44,7 @@ class DiskLoss(NodeFault):
     The heal does not restore the data: the system must fetch it from the other nodes.
     """
 
-    needs: tuple[Ability, ...] = (WipeableDisk,)
+    needs: tuple[Capability, ...] = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
     in_fuzzing = FuzzSpec()
     in_matrix = Column()
@@ -53,12 +53,12 @@ class DiskLoss(NodeFault):
         """Return True: a disk can be lost whatever runs there."""
         return True
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
             await self._downtime.begin(world, name)
         return await super().inject(world, targets)
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         if name in self._touched:  # cut short: the machine may be without any disk
             await self._replace(world, name)
         return await self._downtime.end(world, name)
@@ -70,7 +70,7 @@ class DiskLoss(NodeFault):
         self._touched.discard(name)
         self._downtime.confirm(name)
 
-    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         target = able(world.machine(name), WipeableDisk)
         async with world.alone(name, "disk"):
             before, ran = await target.disk_identity(), set(await world.machine(name).alive())
@@ -78,8 +78,8 @@ class DiskLoss(NodeFault):
             after = await target.disk_identity()
         left = ran & set(await world.machine(name).alive())
         return (
-            Proof(what=f"{name}: disk {before} is now {after}", shown=before != after),
-            Proof(what=f"{name}: {len(ran)} processes ran, {len(left)} are left", shown=not left),
+            Evidence(what=f"{name}: disk {before} is now {after}", shown=before != after),
+            Evidence(what=f"{name}: {len(ran)} processes ran, {len(left)} are left", shown=not left),
         )
 
 
@@ -97,7 +97,7 @@ class BitRot(NodeFault):
     The heal does not repair the data. A node may refuse to start on the damaged disk; it then gets a blank one.
     """
 
-    needs: tuple[Ability, ...] = (RottingDisk,)
+    needs: tuple[Capability, ...] = (RottingDisk,)
     in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False)
     in_matrix = Column()
 
@@ -105,7 +105,7 @@ class BitRot(NodeFault):
         self._bits = _RotOptions.read(options).bits
         self.effects = (Effect.BIT_FLIPPED if self._bits == 1 else Effect.DISK_DAMAGED,)
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         target = able(world.machine(name), RottingDisk)
         self._touched.add(name)
         try:
@@ -119,9 +119,9 @@ class BitRot(NodeFault):
         if not flipped:
             self._touched.discard(name)
             return idle(f"{name} has nothing on its disk", name)
-        return Proof(what=f"{name}: {plural(flipped, 'bit')} of its files flipped", shown=True)
+        return Evidence(what=f"{name}: {plural(flipped, 'bit')} of its files flipped", shown=True)
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         return await (revive_or_replace if name in self._touched else revive)(world, name)
 
 
@@ -142,7 +142,7 @@ class BrokenDisk(NodeFault):
     shows the fault; it is None if no probe can.
     """
 
-    needs: tuple[Ability, ...] = (FaultyDisk,)
+    needs: tuple[Capability, ...] = (FaultyDisk,)
     fault: DiskFault
     effects: tuple[Effect, ...]
     in_matrix = Column()
@@ -160,15 +160,15 @@ class BrokenDisk(NodeFault):
         self.spared: set[str] = set()
         """The nodes on which the fault surely made no difference."""
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        proofs = await super().inject(world, targets)
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        evidence_items = await super().inject(world, targets)
         await together(self._met(world, name) for name in targets)
-        return proofs
+        return evidence_items
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(self._proof(world, name) for name in targets)
 
-    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
         """Start the system, where the fault may have ended it."""
         if Effect.DISK_FAILED not in self.effects:
             return ()
@@ -176,7 +176,7 @@ class BrokenDisk(NodeFault):
             await _stays(world, name)  # a real server may still be on its way out after the error
         return (await revive(world, name),)
 
-    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         disk = able(world.machine(name), FaultyDisk)
         self._before[name] = (await disk.disk_bites())[self.fault]
         if isinstance(disk, CountsUse):
@@ -186,7 +186,7 @@ class BrokenDisk(NodeFault):
             return ()
         if self._shows(probe):
             self._seen.add(name)
-        return (Proof(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
+        return (Evidence(what=f"{name}: {_describe(probe)}", shown=name in self._seen),)
 
     def _shows(self, probe: DiskProbe) -> bool:
         return self._shown_by is not None and self._shown_by(probe)
@@ -203,7 +203,7 @@ class BrokenDisk(NodeFault):
         """Return how often the fault has hit the system on a node."""
         return (await able(world.machine(name), FaultyDisk).disk_bites())[self.fault] - self._before[name]
 
-    async def _proof(self, world: World, name: str) -> Proof:
+    async def _proof(self, world: World, name: str) -> Evidence:
         if not await self._bites(world, name):
             await self._withdraw(world, name)  # before counting, or a late hit would go unseen
         bites = await self._bites(world, name)
@@ -211,16 +211,16 @@ class BrokenDisk(NodeFault):
         if not bites and (name in self._seen or await self._unused(world, name)):
             self.spared.add(name)
             return idle(what, name)
-        return Proof(what=what, shown=bites > 0)
+        return Evidence(what=what, shown=bites > 0)
 
     async def _unused(self, world: World, name: str) -> bool:
         """Return whether the system surely did nothing that the fault could strike."""
         disk = able(world.machine(name), FaultyDisk)
         return isinstance(disk, CountsUse) and await disk.disk_use(self.fault) == self._use[name]
 
-    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         alone = await self._withdraw(world, name)
-        unseen = Proof(what=f"{name} has no power; its disk was not looked at", shown=True)
+        unseen = Evidence(what=f"{name} has no power; its disk was not looked at", shown=True)
         if await is_off(world, name) and name not in self._repairing:
             return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
@@ -230,12 +230,14 @@ class BrokenDisk(NodeFault):
                 probe = await _probe(world, name)
         if probe is None:
             return (*repairs, unseen)
-        proof = Proof(what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe))
+        evidence = Evidence(
+            what=f"{name}: {_describe(probe)}", shown=not probe.error and not self._shows(probe)
+        )
         if not alone:
-            proof = Proof(what=f"{name}: healed; another fault still affects its disk", shown=True)
-        return (*repairs, proof, *await self.restart(world, name))
+            evidence = Evidence(what=f"{name}: healed; another fault still affects its disk", shown=True)
+        return (*repairs, evidence, *await self.restart(world, name))
 
-    async def _repair(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _repair(self, world: World, name: str) -> tuple[Evidence, ...]:
         """After a disk error, do what an operator does if the file system may be unusable."""
         machine = world.machine(name)
         if Effect.DISK_FAILED not in self.effects or not isinstance(machine, RepairableDisk):
@@ -249,7 +251,7 @@ class BrokenDisk(NodeFault):
         started = await self._downtime.end(world, name)
         self._repairing.discard(name)
         what = f"{name}: its file system was checked and mounted again: {said}"
-        return Proof(what=what, shown=True), started
+        return Evidence(what=what, shown=True), started
 
     async def _withdraw(self, world: World, name: str) -> bool:
         """End the fault on a node, once; return False if another fault still breaks the disk."""
@@ -338,24 +340,26 @@ class FlushStall(NodeFault):
     in_fuzzing = FuzzSpec(injection=_draw_stall)
     in_matrix = Column()
 
-    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         await able(world.machine(name), StallsFlushes).stall_flushes(self.key)
         return ()
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(self._proof(world, name) for name in targets)
 
-    async def _proof(self, world: World, name: str) -> Proof:
+    async def _proof(self, world: World, name: str) -> Evidence:
         stall = await able(world.machine(name), StallsFlushes).flushes_stalled(self.key)
         if not stall.for_ns:
             return idle(f"{name}: another fault kept its disk from stalling flushes", name)
         what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
-        return Proof(what=". ".join(filter(None, (what, stall.caveat))), shown=True, node=name, stall=stall)
+        return Evidence(
+            what=". ".join(filter(None, (what, stall.caveat))), shown=True, node=name, stall=stall
+        )
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         alone = await able(world.machine(name), StallsFlushes).release_flushes(self.key)
         state = "flushes finish again" if alone else "healed; another fault still stalls its flushes"
-        return Proof(what=f"{name}: {state}", shown=True)
+        return Evidence(what=f"{name}: {state}", shown=True)
 
 
 class LyingFlush(BrokenDisk):
@@ -372,23 +376,23 @@ class LyingFlush(BrokenDisk):
         super().__init__(options)
         self._shown_by = lambda probe: not probe.durable
 
-    async def restart(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
         """Start the system again; replace the disk only if the fault hit it."""
         return (await (revive if name in self.spared else revive_or_replace)(world, name),)
 
 
-async def revive_or_replace(world: World, name: str) -> Proof:
+async def revive_or_replace(world: World, name: str) -> Evidence:
     """Start the system on a disk that may be damaged. If the system refuses, start it on a blank disk."""
     if await _stays(world, name):
-        return Proof(what=f"{name} runs", shown=True)
+        return Evidence(what=f"{name} runs", shown=True)
     await world.hold(name)
     if not await world.release(name):
-        return Proof(what=f"{name} is kept down by another fault", shown=True)
+        return Evidence(what=f"{name} is kept down by another fault", shown=True)
     if await _stays(world, name):
-        return Proof(what=f"{name} runs again", shown=True)
+        return Evidence(what=f"{name} runs again", shown=True)
     target = world.machine(name)
     if not isinstance(target, WipeableDisk):
-        return Proof(what=f"{name} does not start on this disk", shown=False)
+        return Evidence(what=f"{name} does not start on this disk", shown=False)
     await target.wipe()
     return await revive(world, name, on="a blank disk")
 

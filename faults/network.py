@@ -21,14 +21,14 @@ from faults import probes
 from faults.base import able
 from harness.api import (
     CLIENTS,
-    Ability,
+    Capability,
     Draws,
     Effect,
+    Evidence,
     Fault,
     Link,
     NodeError,
     Options,
-    Proof,
     SettingError,
     Switch,
     World,
@@ -208,7 +208,7 @@ class _Options(Options, frozen=True):
 class Partition(Fault):
     """Cuts links of the network, so that some nodes or clients cannot reach each other."""
 
-    needs: tuple[Ability, ...] = (Switch,)
+    needs: tuple[Capability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     untold = (*Fault.untold, "brief")
     in_fuzzing = FuzzSpec(
@@ -236,14 +236,14 @@ class Partition(Fault):
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction is for the shape one-way, not for {self._shape}")
         self._brief = read.brief
-        self._proving: asyncio.Task[tuple[Proof, ...]] | None = None
+        self._proving: asyncio.Task[tuple[Evidence, ...]] | None = None
         self._links: frozenset[Link] = frozenset()
         self._before: Mapping[Link, int] = {}
 
     def target(self) -> str | None:
         return AIMS[self._shape]
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         nodes = tuple(world.cluster.machines)
         self._links = cut_links(self._shape, nodes, targets, direction=self._direction, seed=self._seed)
         if not self._links:
@@ -263,19 +263,19 @@ class Partition(Fault):
         )
         return (
             replace(cut, observed_ms=int((asyncio.get_running_loop().time() - began_s) * 1000)),
-            *([probes.proof("open", heard)] if heard else []),
+            *([probes.evidence("open", heard)] if heard else []),
         )
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return (*(await self._proving if self._proving else ()), *await self._count_dropped(world))
 
-    async def _prove_briefly(self, world: World) -> tuple[Proof, ...]:
+    async def _prove_briefly(self, world: World) -> tuple[Evidence, ...]:
         try:
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
         except NodeError:  # the next step may have cut a prober's power; the dropped packets then decide
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
 
-    async def _count_dropped(self, world: World) -> tuple[Proof, ...]:
+    async def _count_dropped(self, world: World) -> tuple[Evidence, ...]:
         now = await able(world.cluster, Switch).dropped()
         counts = {link: now.get(link, 0) - self._before.get(link, 0) for link in sorted(self._links)}
         if not counts:
@@ -283,11 +283,11 @@ class Partition(Fault):
         total = sum(counts.values())
         listing = ", ".join(f"{source} -> {target} {count}" for (source, target), count in counts.items())
         what = f"{plural(total, 'packet')} dropped: {listing}"
-        return (Proof(what=what, shown=True) if total else idle(what),)
+        return (Evidence(what=what, shown=True) if total else idle(what),)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
-            return (Proof(what="no link had been cut", shown=True),)
+            return (Evidence(what="no link had been cut", shown=True),)
         if self._proving:
             self._proving.cancel()
         await able(world.cluster, Switch).mend(self.key)

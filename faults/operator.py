@@ -14,19 +14,19 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import all_proofs
+from faults.base import all_evidence
 from harness import masking
 from harness.api import (
-    Ability,
+    Capability,
     Draws,
     Effect,
+    Evidence,
     Failover,
     Fault,
     NodeError,
     OperationFailed,
     Options,
     Permit,
-    Proof,
     Role,
     SettingError,
     System,
@@ -56,9 +56,9 @@ class _PromoteOptions(Options, frozen=True):
 
 
 class Promote(Fault):
-    """Makes the target the primary, as an operator would. The episode ends at once, and undoes nothing."""
+    """Makes the target the primary, as an operator would. The injection ends at once, and undoes nothing."""
 
-    needs: tuple[Ability, ...] = (System.promote,)
+    needs: tuple[Capability, ...] = (System.promote,)
     in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -68,7 +68,7 @@ class Promote(Fault):
     def target(self) -> str | None:
         return "replica"
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Promote the node; its own status is the evidence, and a refusal makes the fault idle.
 
         After a manual or forced promotion a new epoch is evidence enough, because the node may not serve until its
@@ -86,31 +86,31 @@ class Promote(Fault):
         while True:
             role, epoch = await _role(world, name)
             if role is Role.PRIMARY:
-                return (Proof(what=f"{name} says that it is the primary, epoch {epoch}", shown=True),)
+                return (Evidence(what=f"{name} says that it is the primary, epoch {epoch}", shown=True),)
             if by_hand and role is Role.UNKNOWN and epoch > before:
-                return (Proof(what=f"{name} has begun epoch {epoch}, and does not serve yet", shown=True),)
+                return (Evidence(what=f"{name} has begun epoch {epoch}, and does not serve yet", shown=True),)
             if loop.time() > end:
-                return (Proof(what=f"{name} says that it is {role} after {_PROMOTED_S:g} s", shown=False),)
+                return (Evidence(what=f"{name} says that it is {role} after {_PROMOTED_S:g} s", shown=False),)
             await asyncio.sleep(_ASK_EVERY_S)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return (Proof(what="a promotion is not undone", shown=True),)
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return (Evidence(what="a promotion is not undone", shown=True),)
 
 
 class Switchover(Fault):
-    """Makes the living primary hand over to the target. The episode ends at once, and undoes nothing.
+    """Makes the living primary hand over to the target. The injection ends at once, and undoes nothing.
 
     Unlike a promotion, a switchover excuses no loss, unless the system's contract permits that.
     """
 
-    needs: tuple[Ability, ...] = (System.switch_over,)
+    needs: tuple[Capability, ...] = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
     in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True)
 
     def target(self) -> str | None:
         return "replica"
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Order the switchover. The evidence is that a replica has become the primary.
 
         Some systems choose the successor themselves. That node then becomes the target.
@@ -124,28 +124,33 @@ class Switchover(Fault):
         before = await primaries()
         if not before or name in before:
             return (idle(f"no other node was the primary, so none could hand over to {name}", name),)
-        doubt, by = "", f"by {world.system.switchover_by}"
+        inconclusive_finding, by = "", f"by {world.system.switchover_by}"
         try:
             await world.system.switch_over(name)
         except OperationFailed as error:
             return (idle(f"there was no switchover to {name}: {error}", name),)
         except NodeError as error:
-            doubt = f": {error}"
+            inconclusive_finding = f": {error}"
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
                 self.effects = ()  # what follows may be an ordinary failover, so the stricter rule is off
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
             if loop.time() > end:
-                return (Proof(what=f"no node has taken over after the switchover {by}{doubt}", shown=False),)
+                return (
+                    Evidence(
+                        what=f"no node has taken over after the switchover {by}{inconclusive_finding}",
+                        shown=False,
+                    ),
+                )
             await asyncio.sleep(_ASK_EVERY_S)
         successor = name if name in new else min(new)
-        what = f"{successor} says that it is the primary, after a switchover {by}{doubt}"
-        proof = Proof(what=what, shown=True, node=successor, remark=by)
-        return (proof,) if successor == name else (proof, idle(f"{name} was passed over", name))
+        what = f"{successor} says that it is the primary, after a switchover {by}{inconclusive_finding}"
+        evidence = Evidence(what=what, shown=True, node=successor, remark=by)
+        return (evidence,) if successor == name else (evidence, idle(f"{name} was passed over", name))
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return (Proof(what="a switchover is not undone", shown=True),)
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return (Evidence(what="a switchover is not undone", shown=True),)
 
 
 class _OperateOptions(Options, frozen=True):
@@ -177,22 +182,26 @@ class Operate(Fault):
             raise SettingError("args", f"{self._method}: {error}") from error
         self.effects = listed.get(self._method)
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return await all_proofs(self._call(world.system, name) for name in targets)
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return await all_evidence(self._call(world.system, name) for name in targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return (Proof(what=f"{self._method} is not undone", shown=True),)
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return (Evidence(what=f"{self._method} is not undone", shown=True),)
 
-    async def _call(self, system: System, name: str) -> tuple[Proof, ...]:
+    async def _call(self, system: System, name: str) -> tuple[Evidence, ...]:
         try:
             observed = await getattr(system, self._method)(name, **self._args)
         except OperationFailed as error:
             return (idle(f"{self._method} did nothing on {name}: {error}", name),)
         said = observed if isinstance(observed, Mapping) else {name: observed}
         if said and all(isinstance(text, str) and text for text in said.values()):
-            return tuple(Proof(what=f"{node}: {text}", shown=True, node=node) for node, text in said.items())
+            return tuple(
+                Evidence(what=f"{node}: {text}", shown=True, node=node) for node, text in said.items()
+            )
         return (
-            Proof(what=f"{self._method} returned no sentence about what it observed on {name}", shown=False),
+            Evidence(
+                what=f"{self._method} returned no sentence about what it observed on {name}", shown=False
+            ),
         )
 
 
@@ -247,7 +256,7 @@ class FailoverCommand(Fault):
     nothing. The heal ends a command that still runs, and undoes nothing.
     """
 
-    needs: tuple[Ability, ...] = (System.identity,)
+    needs: tuple[Capability, ...] = (System.identity,)
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -263,7 +272,7 @@ class FailoverCommand(Fault):
     def target(self) -> str | None:
         return "n1"
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         system = world.system
         before = await system.identity(targets[0])
         if before != (again := await system.identity(targets[0])):
@@ -274,16 +283,16 @@ class FailoverCommand(Fault):
         ]
         return ()
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the episode ended"
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the injection ended"
         seen = self._changed or f"no other server took writes {limit} (a restart is no failover)"
-        return (Proof(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
+        return (Evidence(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for error in [await cancel_and_wait(task) for task in self._tasks]:
             if error is not None:
                 raise error
-        return (Proof(what="a failover is not undone", shown=True),)
+        return (Evidence(what="a failover is not undone", shown=True),)
 
     async def _run(self) -> None:
         # A file, not a pipe: a server that the command starts may keep its output open.

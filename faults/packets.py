@@ -15,16 +15,16 @@ from faults import probes
 from faults.base import able
 from harness.api import (
     CLIENTS,
-    Ability,
+    Capability,
     Cloggable,
     Draws,
     Effect,
+    Evidence,
     Fault,
     Link,
     Options,
     PacketCounts,
     PacketFaults,
-    Proof,
     ResetsConnections,
     TrafficShaper,
     World,
@@ -90,7 +90,7 @@ class Flaky(Fault):
     option but `clients`, the links get only what is set. Probes prove the delay, and packet counters the rest.
     """
 
-    needs: tuple[Ability, ...] = (TrafficShaper,)
+    needs: tuple[Capability, ...] = (TrafficShaper,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
@@ -116,16 +116,16 @@ class Flaky(Fault):
         self._before: Mapping[Link, PacketCounts] = {}
         self._felt = False
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self._links = links_of(world, targets, clients=self._clients)
         shaper = able(world.cluster, TrafficShaper)
         await shaper.shape(self.key, self._links, self._faults)
         self._before = await shaper.shaped()
         delayed = await self._delay(world) if self._faults.delay_ns else ()
-        self._felt = any(proof.shown for proof in delayed)
+        self._felt = any(evidence.shown for evidence in delayed)
         return delayed
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         now = await able(world.cluster, TrafficShaper).shaped()
         counts = {
             name: sum(
@@ -138,15 +138,15 @@ class Flaky(Fault):
         what = f"packets: {', '.join(f'{count} {name}' for name, count in counts.items())}"
         if self._felt and not any(counts.values()):
             return (idle(what),)
-        return (Proof(what=what, shown=any(counts.values())),)
+        return (Evidence(what=what, shown=any(counts.values())),)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
-            return (Proof(what="no link had been touched", shown=True),)
+            return (Evidence(what="no link had been touched", shown=True),)
         await able(world.cluster, TrafficShaper).unshape(self.key)
         return (await probes.reopened(world, self._links),)
 
-    async def _delay(self, world: World) -> tuple[Proof, ...]:
+    async def _delay(self, world: World) -> tuple[Evidence, ...]:
         """Time the first probe that is answered: it goes there and back, so it takes twice the delay.
 
         Several are sent at once, since some may be lost. Nothing if none is answered.
@@ -168,7 +168,7 @@ class Flaky(Fault):
                 answered, what, took_s = await done
                 if answered:
                     took_ms = round(took_s * 1e3)  # uvloop's clock has whole milliseconds
-                    return (Proof(what=f"{what} took {took_ms} ms", shown=took_ms >= least_ms),)
+                    return (Evidence(what=f"{what} took {took_ms} ms", shown=took_ms >= least_ms),)
         finally:
             await together(cancel_and_wait(task) for task in sent)
         return ()
@@ -200,7 +200,7 @@ class Clog(Fault):
     The "swizzle" comes from FoundationDB.
     """
 
-    needs: tuple[Ability, ...] = (Cloggable,)
+    needs: tuple[Capability, ...] = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_clog)
 
@@ -212,7 +212,7 @@ class Clog(Fault):
         self._links: tuple[Link, ...] = ()
         self._before: dict[Link, int] = {}
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self._links = links_of(world, targets, clients=self._clients)
         if not self._links:
             return (idle("there is no link to clog"),)
@@ -225,18 +225,20 @@ class Clog(Fault):
             self._before = {**await clog.held(), **self._before}
         return (await probes.blocked(world, "clogged", self._links),)
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         now = await able(world.cluster, Cloggable).held()
         kept = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
         if not self._links:
             return ()
         return (
-            Proof(what=f"{plural(kept, 'packet')} kept", shown=True) if kept else idle("no packet was kept"),
+            Evidence(what=f"{plural(kept, 'packet')} kept", shown=True)
+            if kept
+            else idle("no packet was kept"),
         )
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
-            return (Proof(what="no link had been clogged", shown=True),)
+            return (Evidence(what="no link had been clogged", shown=True),)
         for place, nodes in enumerate(self._release_order(targets)):
             if place:
                 await asyncio.sleep(self._pause_s)
@@ -266,14 +268,14 @@ def _draw_reset(draws: Draws, nodes: int) -> InjectionSpec:
 class Reset(Fault):
     """Breaks all connections at one instant, as a firewall that forgets them does."""
 
-    needs: tuple[Ability, ...] = (ResetsConnections,)
+    needs: tuple[Capability, ...] = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_reset)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._clients = _LinkOptions.read(options).clients
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         cluster = able(world.cluster, ResetsConnections)
         counts, ran, left = [], 0, 0
         for one, other in sorted(probes.pairs(links_of(world, targets, clients=self._clients))):
@@ -283,7 +285,7 @@ class Reset(Fault):
             ran += len(before)
             left += len(before & set(await cluster.connections(one, other)))
         what = f"connections: {', '.join(counts)}; {left} of these are left"
-        return (Proof(what=what, shown=not left) if ran else idle(what),)
+        return (Evidence(what=what, shown=not left) if ran else idle(what),)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return (Proof(what="nothing is to be undone", shown=True),)
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return (Evidence(what="nothing is to be undone", shown=True),)

@@ -10,14 +10,14 @@ from faults import base
 from faults.base import NodeFault, able
 from harness.api import (
     CLIENTS,
-    Ability,
+    Capability,
     CrashPoints,
     DiskFault,
     Effect,
+    Evidence,
     FaultyDisk,
     OwnTime,
     PowerControl,
-    Proof,
     SettingError,
     World,
     WriteCache,
@@ -43,7 +43,7 @@ class PowerCut(NodeFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
         self._point = base.read(options, checked)
-        self.needs: tuple[Ability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
+        self.needs: tuple[Capability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
         if checked.volatile_cache:
             if self._point:
                 raise SettingError("volatile_cache", "volatile_cache does not go with the option `at`")
@@ -55,14 +55,14 @@ class PowerCut(NodeFault):
         runs = self._point is None or bool(await world.machine(name).alive())
         return runs and await able(world.machine(name), PowerControl).powered()
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
             await self._downtime.begin(world, name)
         if FaultyDisk in self.needs:
             await together(self._add_cache(world, name) for name in targets)
         return await super().inject(world, targets)
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(self._is_off(world, name) for name in targets if name in self._touched)
 
     async def _add_cache(self, world: World, name: str) -> None:
@@ -75,14 +75,14 @@ class PowerCut(NodeFault):
         if isinstance(machine, WriteCache):
             await asyncio.sleep(machine.caching_s)
 
-    def _assumed_disk(self, name: str) -> Proof:
+    def _assumed_disk(self, name: str) -> Evidence:
         has, fate = ("a", "are lost") if name in self._cached else ("no", "may survive")
         what = (
             f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {fate}"
         )
-        return Proof(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
+        return Evidence(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
 
-    async def _inject_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         target = able(world.machine(name), PowerControl)
         if not await target.powered():
             self._cached.discard(name)
@@ -100,16 +100,16 @@ class PowerCut(NodeFault):
         answers = await world.cluster.reach(CLIENTS, name)
         network = f"{name}, where {ran} processes ran, {'answers' if answers else 'answers nobody'}"
         disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
-        return await self._is_off(world, name), Proof(what=network, shown=not answers), *disk
+        return await self._is_off(world, name), Evidence(what=network, shown=not answers), *disk
 
-    async def _is_off(self, world: World, name: str) -> Proof:
+    async def _is_off(self, world: World, name: str) -> Evidence:
         powered = await able(world.machine(name), PowerControl).powered()
         alive = await world.machine(name).alive()
         what = f"{name} has {'power' if powered else 'no power'} and {len(alive)} processes"
-        return Proof(what=what, shown=not powered and not alive)
+        return Evidence(what=what, shown=not powered and not alive)
 
-    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
-        proofs = []
+    async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
+        evidence_items = []
         if name in self._cached - self._touched:  # the injection broke off, and only a cut removes the cache
             await self._inject_on(world, name)
         self._cached.discard(name)
@@ -117,7 +117,9 @@ class PowerCut(NodeFault):
             target = able(world.machine(name), PowerControl)
             await target.restore_power()
             powered = await target.powered()
-            proofs.append(Proof(what=f"{name} has {'power' if powered else 'no power'}", shown=powered))
-        proofs.append(await self._downtime.end(world, name))
+            evidence_items.append(
+                Evidence(what=f"{name} has {'power' if powered else 'no power'}", shown=powered)
+            )
+        evidence_items.append(await self._downtime.end(world, name))
         self._touched.discard(name)
-        return tuple(proofs)
+        return tuple(evidence_items)

@@ -5,7 +5,7 @@ import itertools
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from faults.base import is_off
-from harness.api import CLIENTS, Cloggable, Draws, Link, Proof, Switch, World, together
+from harness.api import CLIENTS, Cloggable, Draws, Evidence, Link, Switch, World, together
 
 _FIRST_S = 0.5
 """How long the first probe of a pair that should be open may take. After each failure twice as many are sent, and
@@ -53,25 +53,25 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
 
 async def blocked(
     world: World, claim: str, links: Collection[Link], *, seed: int = 0, timeout_s: float = _FIRST_S
-) -> Proof:
+) -> Evidence:
     """Prove that links carry no packets."""
     answers = await _probe(world, sample(pairs(links), seed=seed), timeout_s=timeout_s)
-    return proof(claim, {pair: not answered for pair, answered in answers.items()}, links)
+    return evidence(claim, {pair: not answered for pair, answered in answers.items()}, links)
 
 
-async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Proof:
+async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Evidence:
     """Prove that links carry packets again, unless other faults still block them."""
     if answered := await probe_open(world, pairs(links), within_s=_REOPENED_S, seed=seed):
-        return proof("open again", answered)
-    return Proof(what="healed; other faults still cut these links", shown=True)
+        return evidence("open again", answered)
+    return Evidence(what="healed; other faults still cut these links", shown=True)
 
 
-def proof(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -> Proof:
-    """Return the proof of a claim about pairs, or name the pairs that contradict it. See `Proof.cut`."""
+def evidence(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -> Evidence:
+    """Return the proof of a claim about pairs, or name the pairs that contradict it. See `Evidence.cut`."""
     against = [pair for pair, holds in claims.items() if not holds]
     if against:
-        return Proof(what=f"pings say otherwise than {claim}: {_listing(against)}", shown=False)
-    return Proof(what=f"{claim}, by pings: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
+        return Evidence(what=f"pings say otherwise than {claim}: {_listing(against)}", shown=False)
+    return Evidence(what=f"{claim}, by pings: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
 
 
 async def _probe(world: World, among: Sequence[Pair], *, timeout_s: float) -> dict[Pair, bool]:

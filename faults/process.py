@@ -9,10 +9,11 @@ from msgspec import Meta
 from faults import base
 from faults.base import NodeFault, able, listing
 from harness.api import (
-    Ability,
+    Capability,
     CrashPoints,
     Draws,
     Effect,
+    Evidence,
     Fault,
     Killable,
     NamedProcesses,
@@ -20,7 +21,6 @@ from harness.api import (
     OperationFailed,
     Options,
     Pausable,
-    Proof,
     SettingError,
     World,
     database_pids,
@@ -78,12 +78,12 @@ class Kill(_ProcessFault, NodeFault):
             raise SettingError("keep_coordinator", "this goes with neither process nor at")
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
-        self.needs: tuple[Ability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
+        self.needs: tuple[Capability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
         if self._process:
             self.needs += (NamedProcesses,)
             self.effects = (Effect.PARTLY_KILLED, Effect.SLOWED, Effect.NETWORK_CUT)
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         if not self._process:
             return await self._kill(world, name)
         self._touched.add(name)
@@ -93,10 +93,10 @@ class Kill(_ProcessFault, NodeFault):
             return idle(f"no process on {name} is called {self._process}", name)
         return await _gone(world, name, victims)
 
-    async def _heal_on(self, world: World, name: str) -> Proof:
+    async def _heal_on(self, world: World, name: str) -> Evidence:
         if name in self._touched:
             if pids := await self._named(world, name):
-                return Proof(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
+                return Evidence(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
             await self._kill(world, name)
             self._touched.remove(name)
         return await self._downtime.end(world, name)
@@ -105,7 +105,7 @@ class Kill(_ProcessFault, NodeFault):
         machine = able(world.machine(name), NamedProcesses)
         return sorted(await machine.find_processes(self._process, kill=kill))
 
-    async def _kill(self, world: World, name: str) -> Proof:
+    async def _kill(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
         target = able(world.machine(name), Killable)
         if self._keep_coordinator:
@@ -136,7 +136,7 @@ class Stop(_ProcessFault, NodeFault):
     A coordinator, such as Patroni's etcd, stays up. Slow machines get more time than `grace_s`.
     """
 
-    needs: tuple[Ability, ...] = (Killable,)
+    needs: tuple[Capability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
     in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
     in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
@@ -145,21 +145,21 @@ class Stop(_ProcessFault, NodeFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._grace_s = _StopOptions.read(options).grace_s
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
         if not (pids := await database_pids(world.system, world.machine(name))):
-            proof = idle(f"nothing ran on {name}", name)
+            evidence = idle(f"nothing ran on {name}", name)
         elif (why := await self._shut_down(world, name)) is None:
-            proof = Proof(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
+            evidence = Evidence(what=f"{name} has shut down: {listing(sorted(pids))} gone", shown=True)
         else:
             self.effects = (Effect.KILLED, Effect.STOP_TIMED_OUT)
             left = await database_pids(world.system, world.machine(name), kill=True)
             gone = await _gone(world, name, left or pids)
-            proof = Proof(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
+            evidence = Evidence(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
         self._downtime.confirm(name)
-        return proof
+        return evidence
 
-    async def _heal_on(self, world: World, name: str) -> tuple[Proof, ...]:
+    async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         release = await world.system.upgrade(name)
         started = await self._downtime.end(world, name)
         if not release:
@@ -167,8 +167,8 @@ class Stop(_ProcessFault, NodeFault):
         try:
             version = await until(f"the version of {name}", lambda: world.system.version(name))
         except NodeError:  # the checkers judge a node that stays away
-            return started, Proof(what=f"{name} has got {release}, and does not answer yet", shown=True)
-        return started, Proof(what=f"{name} says that it runs {version} now", shown=release in version)
+            return started, Evidence(what=f"{name} has got {release}, and does not answer yet", shown=True)
+        return started, Evidence(what=f"{name} says that it runs {version} now", shown=release in version)
 
     async def _shut_down(self, world: World, name: str) -> str | None:
         """Wait until the server has ended by itself, or return why it must be killed."""
@@ -188,10 +188,10 @@ class Stop(_ProcessFault, NodeFault):
         return None
 
 
-async def _gone(world: World, name: str, victims: Collection[int]) -> Proof:
+async def _gone(world: World, name: str, victims: Collection[int]) -> Evidence:
     if left := sorted(set(victims) & set(await world.machine(name).alive())):
-        return Proof(what=f"{name}: {listing(left)} survived", shown=False)
-    return Proof(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
+        return Evidence(what=f"{name}: {listing(left)} survived", shown=False)
+    return Evidence(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
 class Pause(_ProcessFault, NodeFault):
@@ -201,7 +201,7 @@ class Pause(_ProcessFault, NodeFault):
     wakes the machine. Processes that another fault kills meanwhile restart only after the heal.
     """
 
-    needs: tuple[Ability, ...] = (Pausable,)
+    needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
     in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
     in_matrix = Column()
@@ -210,12 +210,12 @@ class Pause(_ProcessFault, NodeFault):
         Options.read(options)
         self._stopped: dict[str, frozenset[int]] = {}
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(
             self._is_still_stopped(world, name) for name in targets if name in self._stopped
         )
 
-    async def _inject_on(self, world: World, name: str) -> Proof:
+    async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
         self._downtime.confirm(name, emptied=False)
         await world.pause(name, self)
@@ -225,21 +225,21 @@ class Pause(_ProcessFault, NodeFault):
             return idle(f"nothing ran on {name}", name)
         self._stopped[name] = frozenset(pids)
         if await able(world.machine(name), Pausable).stopped():
-            return Proof(what=f"{name}: {listing(pids)} stopped", shown=True)
-        return Proof(what=f"{name}: not all of {listing(pids)} stopped", shown=False)
+            return Evidence(what=f"{name}: {listing(pids)} stopped", shown=True)
+        return Evidence(what=f"{name}: not all of {listing(pids)} stopped", shown=False)
 
-    async def _heal_on(self, world: World, name: str) -> tuple[Proof, Proof]:
+    async def _heal_on(self, world: World, name: str) -> tuple[Evidence, Evidence]:
         return await _go_on(world, name, by=self), await self._downtime.end(world, name)
 
-    async def _is_still_stopped(self, world: World, name: str) -> Proof:
+    async def _is_still_stopped(self, world: World, name: str) -> Evidence:
         pids = frozenset(await world.machine(name).alive())
         if not pids:
-            return Proof(what=f"{name} was down before it could go on", shown=True)
+            return Evidence(what=f"{name} was down before it could go on", shown=True)
         if started := sorted(pids - self._stopped[name]):
-            return Proof(what=f"{name}: {listing(started)} started meanwhile", shown=False)
+            return Evidence(what=f"{name}: {listing(started)} started meanwhile", shown=False)
         if await able(world.machine(name), Pausable).stopped():
-            return Proof(what=f"{name} still stopped", shown=True)
-        return Proof(what=f"{name} resumed before the heal", shown=False)
+            return Evidence(what=f"{name} still stopped", shown=True)
+        return Evidence(what=f"{name} resumed before the heal", shown=False)
 
 
 def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
@@ -260,7 +260,7 @@ class _SlowOptions(Options, frozen=True):
 class Slow(_ProcessFault):
     """Slows the targets down by stopping and continuing their processes, like a busy or swapping host."""
 
-    needs: tuple[Ability, ...] = (Pausable,)
+    needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_slowdown, covered=False)
     in_matrix = Column()
@@ -270,16 +270,16 @@ class Slow(_ProcessFault):
         self._share, self._period_s = read.share, read.period_s
         self._slowed: dict[str, _StopAndGo] = {}
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
             self._slowed[name] = _StopAndGo(world, name, self, share=self._share, period_s=self._period_s)
         await together(slowed.first() for slowed in self._slowed.values())
         return ()
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-        return tuple(slowed.proof() for slowed in self._slowed.values())
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        return tuple(slowed.evidence() for slowed in self._slowed.values())
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         slowed, self._slowed = self._slowed, {}
         await together(one.end() for one in slowed.values())
         return await together(_go_on(world, name, by=self) for name in targets)
@@ -307,10 +307,12 @@ class _StopAndGo:
         finally:
             first.cancel()
 
-    def proof(self) -> Proof:
+    def evidence(self) -> Evidence:
         """Return what was seen until now."""
         if self._task.done():
-            return Proof(what=f"{self._name}: the slowing broke off: {self._task.exception()}", shown=False)
+            return Evidence(
+                what=f"{self._name}: the slowing broke off: {self._task.exception()}", shown=False
+            )
         if not self._ran:
             return idle(f"nothing ran on {self._name}", self._name)
         if not self._let_go:
@@ -319,7 +321,7 @@ class _StopAndGo:
             f"{self._name} was stopped {self._rounds} times, for {self._share:.0%} of the time, and seen to stand "
             f"still {self._stood} times and to go on {self._went} times"
         )
-        return Proof(what=what, shown=self._stood > 0 and self._went > 0)
+        return Evidence(what=what, shown=self._stood > 0 and self._went > 0)
 
     async def end(self) -> None:
         """Cancel the task; the machine may be left stopped."""
@@ -341,13 +343,13 @@ class _StopAndGo:
             await asyncio.sleep((1 - self._share) * self._period_s)
 
 
-async def _go_on(world: World, name: str, *, by: object) -> Proof:
+async def _go_on(world: World, name: str, *, by: object) -> Evidence:
     if not await world.resume(name, by):
-        return Proof(what=f"{name} released; another fault still keeps it stopped", shown=True)
+        return Evidence(what=f"{name} released; another fault still keeps it stopped", shown=True)
     loop = asyncio.get_running_loop()
     end = loop.time() + _GOES_ON_S
     while await able(world.machine(name), Pausable).stopped():
         if loop.time() > end:
-            return Proof(what=f"{name} still stopped", shown=False)
+            return Evidence(what=f"{name} still stopped", shown=False)
         await asyncio.sleep(_LOOK_EVERY_S)
-    return Proof(what=f"{name} not stopped any more", shown=True)
+    return Evidence(what=f"{name} not stopped any more", shown=True)

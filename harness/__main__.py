@@ -38,5 +38,5 @@ def main() -> None:
 
 if __name__ == "__main__":
     if not sys.flags.safe_path and f"{sys.path[0]}/harness/__main__.py" != __file__:
-        del sys.path[0]  # the working folder, which `python -m` adds
+        del sys.path[0]  # the working directory, which `python -m` adds
     main()

@@ -17,8 +17,8 @@ class NodeError(AckedError):
     """A machine or the system on it misbehaved; the message names the node and where its log is."""
 
 
-class FolderError(AckedError):
-    """A run's folder can't be written. Free some space or choose another folder."""
+class DirectoryError(AckedError):
+    """A run's directory can't be written. Free some space or choose another directory."""
 
 
 class DamagedError(AckedError):
@@ -26,7 +26,7 @@ class DamagedError(AckedError):
 
 
 class PluginError(AckedError):
-    """A plug-in raised an exception. The message names the plug-in, and the cause has the traceback."""
+    """A plugin raised an exception. The message names the plugin, and the cause has the traceback."""
 
 
 class KilledError(AckedError):
@@ -34,13 +34,13 @@ class KilledError(AckedError):
 
 
 class HarnessError(AckedError):
-    """A defect of the harness itself: please report it with the run folder."""
+    """A defect of the harness itself: please report it with the run directory."""
 
 
 class OperationFailed(AckedError):
     """The operation definitely did not happen and never will.
 
-    This is the only way for a client to report a definite failure. Any other exception, such as a time-out or a
+    This is the only way for a client to report a definite failure. Any other exception, such as a timeout or a
     dropped connection, leaves the outcome unknown.
     """
 

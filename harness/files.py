@@ -1,16 +1,17 @@
 """Atomic file writes with one-line error messages.
 
-Records which files Acked made in a folder of results, so that pruning removes no others.
+Records which files Acked made in a directory of results, so that pruning removes no others.
 
-The folder has a manifest, `acked-files.txt`. Its first line is the folder's name, so a copy under another name is
-the user's. Each further line names a file *before* Acked creates it, so the manifest of a killed run is complete.
-A manifest holds only names, so it stays true when a cache or an archive restores the folder.
+The directory has a manifest, `acked-files.txt`. Its first line is the directory's name, so a copy under another
+name is the user's. Each further line names a file *before* Acked creates it, so the manifest of a killed run is
+complete. A manifest holds only names, so it stays true when a cache or an archive restores the directory.
 
-Temporary folders that are removed even if their process is killed.
+Temporary directories that are removed even if their process is killed.
 
-A process holds a lock on each folder that it uses, and the kernel releases the lock when the process ends. An
-unlocked folder is therefore abandoned, and the next `Scratch` in the same place removes it. On a file system
-without locks, no folder ever counts as abandoned. A file inside has the folder's name, so a copy is never removed.
+A process holds a lock on each directory that it uses, and the kernel releases the lock when the process ends. An
+unlocked directory is therefore abandoned, and the next `Scratch` in the same place removes it. On a file system
+without locks, no directory ever counts as abandoned. A file inside has the directory's name, so a copy is never
+removed.
 """
 
 import contextlib
@@ -26,22 +27,22 @@ from urllib.parse import quote
 
 import msgspec
 
-from harness.errors import FolderError, MissingError, UsageError
+from harness.errors import DirectoryError, MissingError, UsageError
 
 _FULL = {errno.ENOSPC, errno.EDQUOT}
 
 
 @contextlib.contextmanager
-def explain_write_errors(path: Path, remedy: str = "") -> Iterator[None]:
-    """Turn a failure to write below `path` into one clear line, which ends with the remedy.
+def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
+    """Turn a failure to write below `path` into one clear line, which ends with the fix.
 
-    Raises FolderError when the disk is full, and UsageError when the place can't be written to.
+    Raises DirectoryError when the disk is full, and UsageError when the place can't be written to.
     """
     try:
         yield
     except OSError as error:
-        text = f"{error.filename or path}: can't be written: {error.strerror or error}{remedy}"
-        raise (FolderError if error.errno in _FULL else UsageError)(text) from error
+        text = f"{error.filename or path}: can't be written: {error.strerror or error}{fix}"
+        raise (DirectoryError if error.errno in _FULL else UsageError)(text) from error
 
 
 def write(path: Path, data: bytes) -> None:
@@ -50,7 +51,7 @@ def write(path: Path, data: bytes) -> None:
         part = path.with_name(f".{path.name}.part")
         try:
             claim(path)
-            part.unlink(missing_ok=True)  # in an untrusted folder it may be a symbolic link
+            part.unlink(missing_ok=True)  # in an untrusted directory it may be a symbolic link
             part.write_bytes(data)
             part.replace(path)
         except OSError as error:
@@ -72,69 +73,71 @@ _PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")
 """The temporary name under which `harness.files` writes a file."""
 
 _recording: set[Path] = set()
-"""The folders in which this process records what it creates."""
+"""The directories in which this process records what it creates."""
 
 
-def begin(folder: Path) -> None:
-    """Record from now on what this process creates in a folder that Acked made. Raises OSError."""
-    folder = folder.resolve()
-    _recording.add(folder)
-    manifest = folder / FILE
+def begin(directory: Path) -> None:
+    """Record from now on what this process creates in a directory that Acked made. Raises OSError."""
+    directory = directory.resolve()
+    _recording.add(directory)
+    manifest = directory / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
-            _append(manifest, f"{_line(folder.name)}\n{_line(manifest.name)}")
-        except OSError:  # on a full disk, an empty manifest would keep the folder for ever
+            _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
+        except OSError:  # on a full disk, an empty manifest would keep the directory for ever
             manifest.unlink(missing_ok=True)
             raise
 
 
 def resume(path: Path) -> None:
-    """Record from now on in the manifest that covers the folder `path`, if there is one."""
+    """Record from now on in the manifest that covers the directory `path`, if there is one."""
     path = path.resolve()
-    for folder in (path, *path.parents):
-        if _read(folder) and path in Manifest(folder):
-            _recording.add(folder)
+    for directory in (path, *path.parents):
+        if _read(directory) and path in Manifest(directory):
+            _recording.add(directory)
             return
 
 
 def claim(path: Path, *, contents: bool = False) -> Path:
-    """Enter a file or a folder that is about to be created, and return its path. Raises OSError.
+    """Enter a file or a directory that is about to be created, and return its path. Raises OSError.
 
-    With `contents`, everything that will be in the folder is Acked's too. A file that exists keeps its owner.
-    Nothing is entered outside the folders that this process has begun or resumed.
+    With `contents`, everything that will be in the directory is Acked's too. A file that exists keeps its owner.
+    Nothing is entered outside the directories that this process has begun or resumed.
     """
     if _recording and not os.path.lexists(path):
         real = path.resolve()
-        if folder := next((each for each in real.parents if each in _recording), None):
-            _append(folder / FILE, "\n" + _line(real.relative_to(folder)) + _CONTENTS * contents)
+        if directory := next((each for each in real.parents if each in _recording), None):
+            _append(directory / FILE, "\n" + _line(real.relative_to(directory)) + _CONTENTS * contents)
     return path
 
 
 class Manifest:
-    """What Acked made in `folder`. `original` is false if the folder has no manifest, is a copy, or was renamed.
+    """What Acked made in `directory`. `original` is false if the directory has no manifest, is a copy, or was renamed.
 
-    A manifest may come from elsewhere, so its lines are only compared with what the folder holds.
+    A manifest may come from elsewhere, so its lines are only compared with what the directory holds.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        name, *lines = _read(folder).split("\n")
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        name, *lines = _read(directory).split("\n")
         self._lines = set(lines)
-        self.original = bool(name) and name == _line(folder.name) and not folder.is_symlink()
-        folders = {line.rpartition("/")[0] for line in self._lines}
-        self._lines.update(str(each) for folder in map(Path, folders) for each in (folder, *folder.parents))
+        self.original = bool(name) and name == _line(directory.name) and not directory.is_symlink()
+        directories = {line.rpartition("/")[0] for line in self._lines}
+        self._lines.update(
+            str(each) for directory in map(Path, directories) for each in (directory, *directory.parents)
+        )
 
     def __contains__(self, path: Path) -> bool:
-        line = _line(path.relative_to(self.folder))
+        line = _line(path.relative_to(self.directory))
         entered = line in self._lines or _PART.sub(r"\1", line) in self._lines
-        return (entered or path == self.folder) and not path.is_symlink()
+        return (entered or path == self.directory) and not path.is_symlink()
 
     def foreign(self, path: Path) -> list[Path]:
         """Return what Acked did not make at or below `path`."""
         return [each for each, own in self._walk(path) if not own]
 
     def remove(self, path: Path) -> None:
-        """Remove what Acked made at or below `path`. A folder with foreign files stays. Raises OSError."""
+        """Remove what Acked made at or below `path`. A directory with foreign files stays. Raises OSError."""
         for each in [each for each, own in self._walk(path) if own]:
             with contextlib.suppress(FileNotFoundError):
                 if not each.is_dir() or each.is_symlink():
@@ -148,7 +151,7 @@ class Manifest:
             yield path, False
             return
         if path.is_dir() and not path.is_symlink():
-            own = own or _line(path.relative_to(self.folder)) + _CONTENTS in self._lines
+            own = own or _line(path.relative_to(self.directory)) + _CONTENTS in self._lines
             manifest = inner if not own and (inner := Manifest(path)).original else self
             with contextlib.suppress(FileNotFoundError):
                 for child in sorted(path.iterdir(), key=lambda each: each.name == FILE):
@@ -156,9 +159,9 @@ class Manifest:
         yield path, True
 
 
-def _read(folder: Path) -> str:
+def _read(directory: Path) -> str:
     """Return the text of a directory's manifest, or "" if it has none that is a readable, regular file."""
-    path = folder / FILE
+    path = directory / FILE
     with contextlib.suppress(OSError):
         if path.is_file() and not path.is_symlink():
             return path.read_text("ascii", "replace")
@@ -179,14 +182,14 @@ _PREFIX = "acked-scratch-"
 
 
 class Scratch:
-    """A new temporary folder `path`, inside `within` or the system's temporary folder."""
+    """A new temporary directory `path`, inside `within` or the system's temporary directory."""
 
     def __init__(self, within: Path | str | None = None) -> None:
-        home = Path(within or temporary_folder())
+        home = Path(within or temporary_directory())
         remove_abandoned(home)
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
         self._lock = hold(self.path)
-        _marker(self.path).touch()  # after the lock, so that no other process sees the folder as abandoned
+        _marker(self.path).touch()  # after the lock, so that no other process sees the directory as abandoned
 
     def __enter__(self) -> Path:
         return self.path
@@ -195,28 +198,28 @@ class Scratch:
         self.close()
 
     def close(self) -> None:
-        """Remove the folder and its contents."""
+        """Remove the directory and its contents."""
         shutil.rmtree(self.path, ignore_errors=True)
         os.close(self._lock)
 
 
-def temporary_folder() -> str:
-    """Return the system's temporary folder. Raises MissingError if it can't be written."""
+def temporary_directory() -> str:
+    """Return the system's temporary directory. Raises MissingError if it can't be written."""
     try:
         return tempfile.gettempdir()
     except FileNotFoundError as error:
-        raise MissingError("no temporary folder can be written: name one with TMPDIR") from error
+        raise MissingError("no temporary directory can be written: name one with TMPDIR") from error
 
 
 def in_memory() -> str | None:
-    """Return a folder that is backed by memory. Return None if there is none, or if TMPDIR is set."""
+    """Return a directory that is backed by memory. Return None if there is none, or if TMPDIR is set."""
     if "TMPDIR" in os.environ:
         return None
-    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # noqa: S108 - a fresh folder is made in it
+    return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # noqa: S108 - a fresh directory is made in it
 
 
 def remove_abandoned(home: Path) -> None:
-    """Remove this user's abandoned temporary folders from `home`."""
+    """Remove this user's abandoned temporary directories from `home`."""
     try:
         found = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
     except OSError:
@@ -230,18 +233,18 @@ def remove_abandoned(home: Path) -> None:
                     shutil.rmtree(path, ignore_errors=True)
 
 
-def hold(folder: Path) -> int:
-    """Lock a folder until the returned descriptor is closed, in this process and in all its forks."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def hold(directory: Path) -> int:
+    """Lock a directory until the returned descriptor is closed, in this process and in all its forks."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     with contextlib.suppress(OSError):
         fcntl.flock(descriptor, fcntl.LOCK_SH)
     return descriptor
 
 
 @contextlib.contextmanager
-def lock_if_unused(folder: Path) -> Iterator[bool]:
-    """Yield whether a folder is unused. If so, no process can take it until the context ends."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+def lock_if_unused(directory: Path) -> Iterator[bool]:
+    """Yield whether a directory is unused. If so, no process can take it until the context ends."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -253,5 +256,5 @@ def lock_if_unused(folder: Path) -> Iterator[bool]:
         os.close(descriptor)
 
 
-def _marker(folder: Path) -> Path:
-    return folder / f".{folder.name}"
+def _marker(directory: Path) -> Path:
+    return directory / f".{directory.name}"

@@ -19,7 +19,7 @@ OPEN_FILES = 1 << 14
 """Acked raises its limit of open files to this. Some servers start slowly under a much higher limit."""
 
 _FILES_BESIDE_CLIENTS = 128
-_HIDDEN = [Path("/", folder) for folder in ("run", "dev/shm", "proc")]
+_HIDDEN = [Path("/", directory) for directory in ("run", "dev/shm", "proc")]
 
 
 def adapt() -> None:
@@ -28,7 +28,7 @@ def adapt() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
     os.umask(os.umask(0o077) & 0o077)
     for name in ("TMPDIR", "TEMP", "TMP"):
-        if os.environ.get(name, "").startswith("/") and find_hiding_folder(os.environ[name]):
+        if os.environ.get(name, "").startswith("/") and find_hiding_directory(os.environ[name]):
             del os.environ[name]
 
 
@@ -41,8 +41,8 @@ def require_open_files(clients: int) -> None:
         )
 
 
-def find_hiding_folder(path: Path | str) -> Path | None:
-    """Return the folder that hides a path from local machines, because each of them has its own. Else None."""
+def find_hiding_directory(path: Path | str) -> Path | None:
+    """Return the directory that hides a path from local machines, because each of them has its own. Else None."""
     ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
     return next((each for each in _HIDDEN for way in ways if way.is_relative_to(each)), None)
 
@@ -53,8 +53,8 @@ def find_clash() -> str | None:
     for name in ("nodes", "checkers", "faults"):
         spec = importlib.util.find_spec(name)
         if spec and spec.origin and os.path.realpath(f"{spec.origin}/../..") != home:
-            remedy = "rename it, or keep its folder off Python's path"
-            return f"{spec.origin.removesuffix('/__init__.py')!r} shadows Acked's package {name}: {remedy}"
+            fix = "rename it, or keep its directory off Python's path"
+            return f"{spec.origin.removesuffix('/__init__.py')!r} shadows Acked's package {name}: {fix}"
     return None
 
 

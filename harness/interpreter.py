@@ -1,6 +1,6 @@
-"""The one way to start another Python. That Python never imports a module from the working folder.
+"""The one way to start another Python. That Python never imports a module from the working directory.
 
-Acked often runs as root, in a folder that holds other people's files. A plain `python -m` or `python -c` would
+Acked often runs as root, in a directory that holds other people's files. A plain `python -m` or `python -c` would
 run a `selectors.py` or a `msgspec.py` there.
 """
 

@@ -1,8 +1,8 @@
-"""Loads plug-ins from entry points or from the user's files.
+"""Loads plugins from entry points or from the user's files.
 
-Built-in plug-ins use the same entry points as third parties, which shows that the interface is sufficient.
+Built-in plugins use the same entry points as third parties, which shows that the interface is sufficient.
 
-A misspelt member of a plug-in would silently leave the default of its base class in force, and that can change a
+A misspelt member of a plugin would silently leave the default of its base class in force, and that can change a
 verdict. So the loader refuses every public name that nearly matches a member of the base class.
 """
 
@@ -53,7 +53,7 @@ _SIMILAR = 0.83
 
 
 class Plugin(abc.ABC):
-    """The root of the base classes. A plug-in must set each attribute that its base declares without a value."""
+    """The root of the base classes. A plugin must set each attribute that its base declares without a value."""
 
     entry_point_group: ClassVar[str]
 
@@ -62,7 +62,7 @@ P = TypeVar("P", bound=Plugin)
 
 
 def implements(plugin: object, method: Callable[..., object]) -> bool:
-    """Return whether a plug-in or its class replaces an optional method, such as `System.promote`."""
+    """Return whether a plugin or its class replaces an optional method, such as `System.promote`."""
     own = getattr(plugin, method.__name__, method)
     return getattr(own, "__func__", own) is not method
 
@@ -91,7 +91,7 @@ def third_party(group: str) -> tuple[str, ...]:
 
 @contextlib.contextmanager
 def blame(what: str) -> Iterator[None]:
-    """Turn an unexpected exception of a plug-in into a PluginError."""
+    """Turn an unexpected exception of a plugin into a PluginError."""
     try:
         yield
     except (AckedError, SettingError):
@@ -111,7 +111,7 @@ def load(base: type[P], name: str) -> type[P]:
 
 
 def make(base: type[P], name: str, *arguments: object) -> P:
-    """Load a plug-in's class and call it with the arguments.
+    """Load a plugin's class and call it with the arguments.
 
     Raises UsageError for a missing or misspelt member, SettingError if the class refuses its options, and
     PluginError for any other exception.
@@ -136,7 +136,7 @@ def lookup(group: str, name: str) -> Any:
     """Return whatever is called `name` in a group, such as a function.
 
     `name` is the name of an entry point, or `path/to/file.py:Name`. Such a file may import modules from its own
-    folder. Raises UsageError if the plug-in is unknown, and PluginError if importing the file fails.
+    directory. Raises UsageError if the plugin is unknown, and PluginError if importing the file fails.
     """
     path, _, attribute = name.rpartition(":")
     if path.endswith(".py"):
@@ -154,7 +154,7 @@ def import_builtin(name: str) -> Any:
 
 
 def load_installed(base: type[P], name: str) -> type[P]:
-    """Return an installed plug-in, or `base` if it does not load. No file is run, so anyone may name it."""
+    """Return an installed plugin, or `base` if it does not load. No file is run, so anyone may name it."""
     with contextlib.suppress(AckedError), blame(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
     return base
@@ -183,7 +183,7 @@ def resolve_path(name: str, base: Path) -> str:
 
 
 class _Members(NamedTuple):
-    """The members that a plug-in's bases in `harness.api` declare, and the namespaces of its own classes."""
+    """The members that a plugin's bases in `harness.api` declare, and the namespaces of its own classes."""
 
     methods: Mapping[str, Callable[..., object]]
     attributes: tuple[str, ...]
@@ -310,7 +310,7 @@ def _from_file(path: Path, attribute: str) -> Any:
             raise UsageError(f"{path}: not a Python file")
         module = importlib.util.module_from_spec(spec)
         sys.modules[module_name] = module
-        for package in _PACKAGES:  # an editable install is found only after all folders of `sys.path`
+        for package in _PACKAGES:  # an editable install is found only after all directories of `sys.path`
             importlib.import_module(package)
         if str(resolved.parent) not in sys.path:
             sys.path.append(str(resolved.parent))  # last, so that its modules shadow nothing

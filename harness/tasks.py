@@ -86,7 +86,7 @@ def is_being_cancelled() -> bool:
 def refuse_stray_cancellation(what: str) -> Iterator[None]:
     """Turn a CancelledError into a HarnessError, unless this task is really being cancelled.
 
-    Otherwise a plug-in that cancels and awaits one of its own tasks would appear to cancel the run.
+    Otherwise a plugin that cancels and awaits one of its own tasks would appear to cancel the run.
     """
     try:
         yield

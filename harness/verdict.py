@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 
 class Verdict(enum.StrEnum):
-    """What a check, a cell or a whole run concludes."""
+    """What a check, a test case or a whole run concludes."""
 
     PASSED = "passed"
     INCONCLUSIVE = "inconclusive"
@@ -13,7 +13,7 @@ class Verdict(enum.StrEnum):
     FAILED = "failed"
 
 
-NOT_JUDGED = "not judged"
+NOT_APPLICABLE = "not applicable"
 """Takes the place of the verdict of a check that did not apply."""
 
 
@@ -26,9 +26,9 @@ class FailOn(enum.StrEnum):
     FLAKY = "flaky"
 
     def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_passed: bool) -> "ExitCode":
-        """Return the exit code of a merged verdict. `flaky` says that a run passed only at its second try.
+        """Return the exit code of a merged verdict. `flaky` says that a run passed only at its retry.
 
-        A mild outcome is forgiven only if some cell passed. Otherwise a job that tested nothing would pass.
+        A mild outcome is forgiven only if some test case passed. Otherwise a job that tested nothing would pass.
         """
         if self is FailOn.FLAKY:
             verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict

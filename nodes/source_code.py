@@ -27,7 +27,7 @@ from harness.files import Scratch
 
 STORE = "nodes.reference"
 OWN_CODE = str(Path(__file__).parents[1])
-"""The folder that contains the unchanged store."""
+"""The directory that contains the unchanged store."""
 
 
 class _Renaming(SourceFileLoader):
@@ -40,9 +40,9 @@ class _Renaming(SourceFileLoader):
 
 
 def load(code: str, module: str) -> ModuleType:
-    """Return a module from `nodes/reference` below the folder `code`.
+    """Return a module from `nodes/reference` below the directory `code`.
 
-    The module is cached for the life of the process, even if the folder changes.
+    The module is cached for the life of the process, even if the directory changes.
     """
     if code == OWN_CODE:
         return importlib.import_module(f"{STORE}.{module}")
@@ -52,11 +52,11 @@ def load(code: str, module: str) -> ModuleType:
     return importlib.import_module(f"{package}.{module}")
 
 
-def _make_package(name: str, folder: Path) -> None:
+def _make_package(name: str, directory: Path) -> None:
     details: Any = (_Renaming, SOURCE_SUFFIXES)
-    sys.path_importer_cache[str(folder)] = FileFinder(str(folder), details)
-    spec = ModuleSpec(name, _Renaming(name, str(folder / "__init__.py")), is_package=True)
-    spec.submodule_search_locations = [str(folder)]
+    sys.path_importer_cache[str(directory)] = FileFinder(str(directory), details)
+    spec = ModuleSpec(name, _Renaming(name, str(directory / "__init__.py")), is_package=True)
+    spec.submodule_search_locations = [str(directory)]
     sys.modules[name] = module_from_spec(spec)
 
 
@@ -68,22 +68,24 @@ class Package(NamedTuple):
 
 
 def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = None) -> Package:
-    """Pack the Python files and folders `wanted` below `root`, plus the files in `more`."""
+    """Pack the Python files and directories `wanted` below `root`, plus the files in `more`."""
     sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(_files(root, wanted))}
     sources.update(more or {})
     digest = hashlib.sha256(importlib.util.MAGIC_NUMBER)
     buffer = io.BytesIO()
-    with Scratch() as folder, zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+    with Scratch() as directory, zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, content in sources.items():
             digest.update(b"%d %s %d " % (len(name), name.encode(), len(content)) + content)
             archive.writestr(_entry(name), content)
-            archive.writestr(_entry(importlib.util.cache_from_source(name)), _compiled(folder, name, content))
+            archive.writestr(
+                _entry(importlib.util.cache_from_source(name)), _compiled(directory, name, content)
+            )
     return Package(digest.hexdigest()[:16], buffer.getvalue())
 
 
-def _compiled(folder: Path, name: str, source: bytes) -> bytes:
+def _compiled(directory: Path, name: str, source: bytes) -> bytes:
     """Return the bytecode of a module. Python loads it without checking the source."""
-    file, kept = folder / "source.py", folder / "kept.pyc"
+    file, kept = directory / "source.py", directory / "kept.pyc"
     file.write_bytes(source)
     py_compile.compile(
         str(file),

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from tests.support.effort import LONG, size
-from tests.support.host_capabilities import ABILITIES, lacks
+from tests.support.host_capabilities import CAPABILITIES, lacks
 
 ACKED = settings(
     max_examples=size(30, 150),
@@ -36,7 +36,7 @@ SYSTEM_ONLY = tuple(
 QUICK_NEEDS = {"other users"}
 """A test with any other need starts programs, so it counts as slow."""
 
-EXPECTED_SKIPS = {"vagrant is not installed", ABILITIES["oracles"].why_not}
+EXPECTED_SKIPS = {"vagrant is not installed", CAPABILITIES["oracles"].why_not}
 """The reasons for which continuous integration may skip a test. Only `make vm` installs Vagrant."""
 
 

@@ -46,8 +46,11 @@ def test_every_link_and_anchor_resolves() -> None:
 
 
 def test_every_page_that_the_code_names_exists() -> None:
-    folders = ("harness", "nodes", "checkers", "faults", "tests", "vagrant", ".ci", ".github")
-    files = [ROOT / "Makefile", *(path for folder in folders for path in (ROOT / folder).rglob("*"))]
+    directories = ("harness", "nodes", "checkers", "faults", "tests", "vagrant", ".ci", ".github")
+    files = [
+        ROOT / "Makefile",
+        *(path for directory in directories for path in (ROOT / directory).rglob("*")),
+    ]
     named = {
         (file, page.decode())
         for file in files

@@ -10,12 +10,14 @@ ROOT = Path(__file__).parents[1]
 
 NAMED = {
     "harness/api/runbook.py": "the last step of an operator's work is this fault, asked for by the run itself",
-    "harness/scenario/builtin/fault_scenarios.py": "a failure is a story of several faults, as a textbook case is",
+    "harness/scenario/builtin/fault_scenarios.py": (
+        "a failure is an explanation of several faults, as an example scenario is"
+    ),
     "harness/scenario/builtin/probe.py": "the probe is a plan of two faults",
     "harness/scenario/builtin/steps.py": "the steps that failures share",
     "harness/scenario/builtin/maintenance.py": "more failures",
-    "harness/verify/comparison.py": "the cells of the comparison are scenarios, as the textbook cases are",
-    "nodes/systems/mysql/system.py": "a system's own failures are stories of several faults, too",
+    "harness/verify/comparison.py": "the test cases of the comparison are scenarios, as the example scenarios are",
+    "nodes/systems/mysql/system.py": "a system's own failures are explanations of several faults, too",
     "harness/scenario/assembly.py": "it lists the order of the built-in faults in fuzzing",
     "harness/scenario/builtin/matrix.py": "it lists the order of the built-in faults in the matrix",
     "nodes/reference/bugs/": "a planted bug says which faults bring it to light",
@@ -28,8 +30,8 @@ OTHER_WORDS = {
     "nodes/systems/redis/configuration.py": "a failure",
     "nodes/systems/postgresql/patroni.py": "a request to Patroni",
     "harness/verify/conformance.py": "a step of the check of an adapter",
-    "harness/verdict.py": "a cell that held at its second try",
-    "harness/history/record/batch_result.py": "a cell that held at its second try",
+    "harness/verdict.py": "a test case that held at its retry",
+    "harness/history/record/batch_result.py": "a test case that held at its retry",
     "harness/api/capabilities.py": "what a disk does",
     "nodes/backends/local/fuse_image.py": "what a disk does",
     "nodes/agent/injectors/mapped_disk.py": "what a disk does",

@@ -80,8 +80,8 @@ def in_one_line(*refusals: type[Exception]) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return the folder of a short simulated run with a failover."""
-    folder = tmp_path_factory.mktemp("run")
+    """Return the directory of a short simulated run with a failover."""
+    directory = tmp_path_factory.mktemp("run")
     scenario = Scenario(
         name="short",
         mode=Mode.ASYNC,
@@ -91,18 +91,18 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
         time_limit_s=1.5,
         faults=(FaultStep(fault="kill", target="primary", at_s=0.4, for_s=0.8),),
     )
-    lifecycle.perform(Recording(folder, scenario))
-    return folder
+    lifecycle.perform(Recording(directory, scenario))
+    return directory
 
 
 @pytest.mark.parametrize(
-    "name", ["history.jsonl", "episodes.jsonl", "evidence/n1.jsonl", "course.json", "scenario.json"]
+    "name", ["history.jsonl", "injections.jsonl", "evidence/n1.jsonl", "course.json", "scenario.json"]
 )
-def test_a_tampered_run_folder_is_judged_or_refused_in_one_line(
+def test_a_tampered_run_directory_is_judged_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
 ) -> None:
-    folder = tmp_path / "run"
-    shutil.copytree(recorded, folder)
+    directory = tmp_path / "run"
+    shutil.copytree(recorded, directory)
     good = (recorded / name).read_bytes()
     odd = (
         tampering.lines([good]) if name.endswith("l") else tampering.values([json.loads(good)]).map(_encoded)
@@ -111,10 +111,10 @@ def test_a_tampered_run_folder_is_judged_or_refused_in_one_line(
     @fuzz
     @given(st.one_of(odd, tampering.texts([good])))
     def each(text: bytes) -> None:
-        (folder / name).write_bytes(text)
+        (directory / name).write_bytes(text)
         with in_one_line():
-            Recording(folder).refuse_code()
-            result = run_analysis.analyse(Recording(folder))
+            Recording(directory).refuse_code()
+            result = run_analysis.analyse(Recording(directory))
             failed = [check.findings for check in result.checks if "the checker failed" in check.summary]
             assert not failed
 
@@ -122,18 +122,18 @@ def test_a_tampered_run_folder_is_judged_or_refused_in_one_line(
 
 
 @pytest.mark.parametrize(
-    "name", ["results.json", "run.json", "history.jsonl", "episodes.jsonl", "starvation.jsonl"]
+    "name", ["results.json", "run.json", "history.jsonl", "injections.jsonl", "starvation.jsonl"]
 )
 def test_a_tampered_result_is_rendered_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
 ) -> None:
-    folder = tmp_path / "run"
-    shutil.copytree(recorded, folder)
-    (folder / "run.json").write_text(
+    directory = tmp_path / "run"
+    shutil.copytree(recorded, directory)
+    (directory / "run.json").write_text(
         '{"acked":"1","python":"3","kernel":"","distribution":"","packages":{},"cores":1,"seed":1,"command":["acked"],"started":"2026-01-01T00:00:00+00:00"}'
     )
-    (folder / "starvation.jsonl").write_text('{"from_ns":1,"until_ns":5,"late_s":0.3,"waiting":0.9}\n')
-    good = (folder / name).read_bytes()
+    (directory / "starvation.jsonl").write_text('{"from_ns":1,"until_ns":5,"late_s":0.3,"waiting":0.9}\n')
+    good = (directory / name).read_bytes()
     odd = (
         tampering.lines([good]) if name.endswith("l") else tampering.values([json.loads(good)]).map(_encoded)
     )
@@ -141,9 +141,9 @@ def test_a_tampered_result_is_rendered_or_refused_in_one_line(
     @fuzz_pages
     @given(st.one_of(odd, tampering.texts([good])))
     def each(text: bytes) -> None:
-        (folder / name).write_bytes(text)
+        (directory / name).write_bytes(text)
         with in_one_line():
-            run_page.write_run(Recording(folder))
+            run_page.write_run(Recording(directory))
 
     each()
 

@@ -1,4 +1,4 @@
-"""Imports point down: the folders' names say who may know whom; and only the command line prints."""
+"""Imports point down: the directories' names say who may know whom; and only the command line prints."""
 
 import ast
 import functools
@@ -28,7 +28,7 @@ LAYERS = (
 PEERS = {"verify", "fuzz", "nightly"}
 """These packages may not import each other. What two of them share belongs in `batch` or `scenario`."""
 
-FOR_PLUG_INS = ("api", "history", "root files")
+FOR_PLUGINS = ("api", "history", "root files")
 """What machines, systems, faults and checkers may know of `harness`."""
 
 
@@ -77,8 +77,8 @@ def imports(module: str) -> tuple[str, ...]:
     return tuple(imported(ast.parse(modules()[module].read_text()), module))
 
 
-def folder(module: str) -> str:
-    """Return the folder of `harness` that a module is in."""
+def directory(module: str) -> str:
+    """Return the directory of `harness` that a module is in."""
     if within(module, {"harness.history.record"}):
         return "history.record"
     parts = module.split(".")
@@ -87,7 +87,7 @@ def folder(module: str) -> str:
 
 
 def below(name: str) -> set[str]:
-    """Return the folders of `harness` that one of them may import."""
+    """Return the directories of `harness` that one of them may import."""
     (height,) = (height for height, line in enumerate(LAYERS) if name in line)
     return {name} | set[str]().union(*LAYERS[height + (name in PEERS) :])
 
@@ -96,12 +96,12 @@ def may_import(module: str, name: str) -> bool:
     """Return whether the layers allow a module to import another one of ours."""
     package, other = (each.partition(".")[0] for each in (module, name))
     if other == "harness":
-        return folder(name) in (below(folder(module)) if package == "harness" else FOR_PLUG_INS)
+        return directory(name) in (below(directory(module)) if package == "harness" else FOR_PLUGINS)
     return package == other
 
 
-def test_every_folder_of_the_harness_has_a_layer() -> None:
-    found = {folder(module) for module in modules() if module.startswith("harness.")}
+def test_every_directory_of_the_harness_has_a_layer() -> None:
+    found = {directory(module) for module in modules() if module.startswith("harness.")}
     assert found == set[str]().union(*LAYERS)
 
 
@@ -132,14 +132,14 @@ def test_no_module_imports_itself_by_way_of_others() -> None:
 def test_the_reference_store_imports_only_the_standard_library() -> None:
     """The planted bugs are descriptions of edits, and are never copied to a machine."""
     bugs = "nodes.reference.bugs"
-    folder, optional = "nodes.reference", {"uvloop", "google_crc32c", "crc32c", "msgspec"}
+    directory, optional = "nodes.reference", {"uvloop", "google_crc32c", "crc32c", "msgspec"}
     found = [
         f"{module} imports {name}"
         for module in modules()
-        if within(module, {folder}) and not within(module, {bugs})
+        if within(module, {directory}) and not within(module, {bugs})
         for name in imports(module)
         if within(name, {bugs})
-        or (not within(name, {folder}) and name.split(".")[0] not in sys.stdlib_module_names | optional)
+        or (not within(name, {directory}) and name.split(".")[0] not in sys.stdlib_module_names | optional)
     ]
     assert found == []
 
@@ -158,12 +158,12 @@ def test_the_mirror_imports_only_fuse_and_the_framing_of_the_store() -> None:
 
 def test_code_sent_to_machines_imports_only_the_standard_library() -> None:
     """It runs with Python alone; of ours, all that it imports is sent along."""
-    folders = {"nodes.agent"}
-    sent = {"harness.randomness", "harness.errors", "harness.interpreter", "harness.tasks"} | folders
+    directories = {"nodes.agent"}
+    sent = {"harness.randomness", "harness.errors", "harness.interpreter", "harness.tasks"} | directories
     found = [
         f"{module} imports {name}"
         for module in modules()
-        if within(module, folders)
+        if within(module, directories)
         for name in imports(module)
         if not within(name, sent) and name.split(".")[0] not in sys.stdlib_module_names
     ]

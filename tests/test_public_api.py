@@ -1,4 +1,4 @@
-"""`harness.api` offers everything that a plug-in needs, and the docs and examples import nothing else."""
+"""`harness.api` offers everything that a plugin needs, and the docs and examples import nothing else."""
 
 import ast
 import importlib
@@ -14,8 +14,8 @@ from tests.support.pages import adapter_api
 ROOT = Path(__file__).parents[1]
 
 
-OF_THE_ENGINE = {"OfEpisode", "Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
-"""The classes in `harness/api` that no plug-in makes or receives by name."""
+OF_THE_ENGINE = {"OfInjection", "Observer", "OptionField", "OptionSurvey", "ProgramClient", "RoutedClient"}
+"""The classes in `harness/api` that no plugin makes or receives by name."""
 
 INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}
 """The modules of `nodes/systems` that fetch the servers of Acked's catalogue, or copy Acked's own."""
@@ -78,9 +78,9 @@ def test_docs_mention_only_names_that_are_exported() -> None:
     assert {name for name in mentioned if name in hidden or not hasattr(api, name)} == set()
 
 
-def test_a_plug_in_or_a_page_uses_every_exported_name() -> None:
-    plug_ins = ("nodes", "checkers", "faults", "harness/scenario/workloads")
-    users = {path for folder in plug_ins for path in (ROOT / folder).rglob("*.py")}
+def test_a_plugin_or_a_page_uses_every_exported_name() -> None:
+    plugins = ("nodes", "checkers", "faults", "harness/scenario/workloads")
+    users = {path for directory in plugins for path in (ROOT / directory).rglob("*.py")}
     users |= {path for path in PUBLIC if path.suffix != ".py" or "examples" in path.parts}
     used = {word for path in users for word in re.findall(r"\w+", path.read_text())}
     exported = {

@@ -77,12 +77,12 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
     assert json.loads(result)["verdict"] == "failed"
     assert "requirepass=***" in mistake
     assert "refused *** and *** and innocent and ***" in checked
-    raw = re.compile(r"(runs|nights)/.*(\.yaml|/scenario\.json|/logs/.*)")
+    raw = re.compile(r"(runs|nightly_runs)/.*(\.yaml|/scenario\.json|/logs/.*)")
     for path in tmp_path.glob("*/**/*"):
         if path.is_file() and not raw.fullmatch(name := str(path.relative_to(tmp_path))):
             shown[name] = path.read_text(errors="replace")
-    assert any("innocent" in text for name, text in shown.items() if re.fullmatch(r"nights/.*\.html", name))
-    assert "nights/index.html" in shown
+    assert any("innocent" in text for name, text in shown.items() if re.fullmatch(r"nightly/.*\.html", name))
+    assert "nightly/index.html" in shown
     assert [name for name, text in shown.items() if any(secret in text for secret in SECRETS)] == []
     assert all(secret in (tmp_path / "runs/latest/scenario.yaml").read_text() for secret in SECRETS)
-    assert all(SECRETS[0] in path.read_text() for path in tmp_path.glob("nights/latest/shortest/*.yaml"))
+    assert all(SECRETS[0] in path.read_text() for path in tmp_path.glob("nightly/latest/shortest/*.yaml"))

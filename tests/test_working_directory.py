@@ -1,4 +1,4 @@
-"""Every command runs in a folder full of other people's modules, and afterwards its results can be pruned."""
+"""Every command runs in a directory full of other people's modules, and afterwards its results can be pruned."""
 
 import ast
 import os
@@ -26,7 +26,8 @@ SCENARIO = """
 """.replace("BUG", "ack-before-local-flush")
 
 PLAN = (
-    "{budget: 1h, seeds: {new: 0}, matrix: [{scenarios: s.yaml}], keep: {passed: 0s, failed: 0s, nights: 0s}}"
+    "{budget: 1h, seeds: {new: 0}, matrix: [{scenarios: s.yaml}], keep: {passed: 0s, failed: 0s, "
+    "nightly_runs: 0s}}"
 )
 
 LINES = {
@@ -36,15 +37,15 @@ LINES = {
     "check runs/latest": 1,
     "fuzz --seeds 1 --jobs 1 --mode async": 0,
     "verify --backend sim --mode async --fault kill:primary --time-limit 1": 0,
-    "nightly plan.yaml --night 1": 1,
-    "nightly plan.yaml --night 2": 1,
+    "nightly plan.yaml --name 1": 1,
+    "nightly plan.yaml --name 2": 1,
     "system new mine": 0,
     "list schemas run": 0,
     **dict.fromkeys(("list checkers", "list faults", "list modes"), 0),
     **dict.fromkeys(("system client", "cluster ssh", "system install none 1"), 64),
     "list scenarios none": 64,
 }
-"""Commands with their exit codes. They start workers, cells and a shrinker.
+"""Commands with their exit codes. They start workers, test cases and a shrinker.
 
 A command that takes long, or needs a server or a download, runs only until it refuses its arguments.
 """
@@ -55,7 +56,7 @@ ON_MACHINES = ("doctor", "system check none", "run s.yaml")
 
 @pytest.fixture
 def hostile(tmp_path: Path) -> Path:
-    """A folder with a module for each name that Python could import. Each one leaves a trace."""
+    """A directory with a module for each name that Python could import. Each one leaves a trace."""
     installed = metadata.packages_distributions()
     for name in {*sys.stdlib_module_names, *installed, *OURS, "sitecustomize", "usercustomize"}:
         if name.isidentifier():
@@ -64,32 +65,34 @@ def hostile(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def acked(folder: Path, line: str, **env: str) -> subprocess.CompletedProcess[str]:
+def acked(directory: Path, line: str, **env: str) -> subprocess.CompletedProcess[str]:
     argv = [ACKED, *line.split()]
-    done = subprocess.run(argv, cwd=folder, env=os.environ | env, capture_output=True, text=True, check=False)
-    assert [path.name for path in folder.glob("ran-*")] == [], line
+    done = subprocess.run(
+        argv, cwd=directory, env=os.environ | env, capture_output=True, text=True, check=False
+    )
+    assert [path.name for path in directory.glob("ran-*")] == [], line
     return done
 
 
-def assert_no_foreign_files(folder: Path) -> None:
+def assert_no_foreign_files(directory: Path) -> None:
     """Assert that each run's manifest lists all its files. Otherwise pruning would keep such a run."""
-    runs = list(folder.glob("runs/2*"))
+    runs = list(directory.glob("runs/2*"))
     assert runs and [path for run in runs for path in Manifest(run).foreign(run)] == []
 
 
-def test_no_command_runs_a_module_of_the_folder_and_all_results_can_be_pruned(hostile: Path) -> None:
+def test_no_command_runs_a_module_of_the_directory_and_all_results_can_be_pruned(hostile: Path) -> None:
     assert {line.split()[0] for line in (*LINES, *ON_MACHINES)} == set(cli.commands)
     (hostile / "plan.yaml").write_text(PLAN)
     for line, code in LINES.items():
         done = acked(hostile, line)
         assert done.returncode == code, line + done.stdout + done.stderr
     assert_no_foreign_files(hostile)
-    assert [path.name for path in hostile.glob("nights/[12]")] == ["2"]
-    assert list(hostile.glob("nights/2/cells/*")) == []
+    assert [path.name for path in hostile.glob("nightly/[12]")] == ["2"]
+    assert list(hostile.glob("nightly/2/test_cases/*")) == []
 
 
 @pytest.mark.needs("machines")
-def test_local_machines_run_no_module_of_the_folder(hostile: Path) -> None:
+def test_local_machines_run_no_module_of_the_directory(hostile: Path) -> None:
     (hostile / "s.yaml").write_text(
         "{name: s, mode: async, nodes: 2, time_limit_s: 0.3, workload: {rate: 30}}"
     )

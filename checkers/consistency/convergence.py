@@ -22,26 +22,26 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import increments
 from checkers.evidence.ledger import LedgerRow, appended_keys
-from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_story, write_steps
+from checkers.evidence.text import NO_RECOVERY, last_fault, listed, names, with_explanation, write_steps
 from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Outcome,
     RecordedRun,
-    StoryStep,
     Verdict,
     decisive,
-    doubt,
+    inconclusive_finding,
+    inconclusive_result,
     is_final_read,
     result_of,
-    undecided,
 )
 from harness.history.history import OK
 from harness.text import first_few, plural
 
-STORIES = 10
+EXPLANATIONS = 10
 """The number of differing keys that get a finding of their own."""
 
 _NOTHING = {"keys": 0, "differing": 0}
@@ -56,10 +56,10 @@ class Convergence(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         if run.left_down:
-            return result_of(self.name, f"not compared: {NO_RECOVERY}", figures=_NOTHING, applies=False)
+            return result_of(self.name, f"not compared: {NO_RECOVERY}", statistics=_NOTHING, applies=False)
         views = _final_views(run)
         if not views:
-            return replace(undecided(self.name, "no node was read in the end"), figures=_NOTHING)
+            return replace(inconclusive_result(self.name, "no node was read in the end"), statistics=_NOTHING)
         unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
         lists = {key for operation in run.history for key in appended_keys(operation)}
         differing = {
@@ -68,7 +68,8 @@ class Convergence(Checker):
             if len({_canonical(view, ordered=key in lists) for view in shown.values()}) > 1
         }
         findings = [
-            doubt(f"{node} was not read in full: {plural(unread[node], 'key')} missing") for node in unread
+            inconclusive_finding(f"{node} was not read in full: {plural(unread[node], 'key')} missing")
+            for node in unread
         ]
         findings += _differences(run, differing)
         if differing:
@@ -79,8 +80,8 @@ class Convergence(Checker):
             summary = f"{names(run.contract.nodes)} is the only node with data: nothing to compare"
         else:
             summary = f"{names(run.contract.nodes)} agree on {plural(len(views), 'key')}"
-        figures = {"keys": len(views), "differing": len(differing)}
-        return result_of(self.name, summary, findings, figures=figures)
+        statistics = {"keys": len(views), "differing": len(differing)}
+        return result_of(self.name, summary, findings, statistics=statistics)
 
 
 def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
@@ -117,26 +118,26 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
     certain = [key for key in views if key not in open_sums and not _only_unknown(views[key], unknown[key])]
     certain_set = set(certain)
     groups: list[tuple[list[str], Diagnosis | UnsetType]] = [(certain, UNSET)]
-    if run.recovered and (run.settled or (run.catching_up and run.survivor)):
+    if run.recovered and (run.settled or (run.catching_up and run.final_primary)):
         facts = RunFacts(run)
         shown = {key: _not_merely_behind(facts, key, views[key]) for key in certain}
         wrong = {key: found for key, found in shown.items() if _differ(facts, key, found, unknown[key])}
         groups = [*diagnoses(facts, wrong), ([key for key in certain if key not in wrong], UNSET)]
     for group, diagnosis in (*groups, ([key for key in views if key not in certain_set], UNSET)):
         verdict = Verdict.INCONCLUSIVE if diagnosis is UNSET else Verdict.FAILED
-        for key in group[:STORIES]:
+        for key in group[:EXPLANATIONS]:
             title = f"{key} differs between nodes"
             if key not in certain_set:
                 title += ", by writes of unknown outcome only"
             yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])), diagnosis=diagnosis)
-        if group[STORIES:]:
-            title = f"the nodes differ in {plural(len(group) - STORIES, 'more key')}"
+        if group[EXPLANATIONS:]:
+            title = f"the nodes differ in {plural(len(group) - EXPLANATIONS, 'more key')}"
             yield Finding(verdict=verdict, title=title, diagnosis=diagnosis)
 
 
 def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
     """Return the elements on each node, without the catching-up nodes that may show an earlier state."""
-    run, final = facts.run, views.get(facts.run.survivor or "")
+    run, final = facts.run, views.get(facts.run.final_primary or "")
 
     def is_earlier(view: Any) -> bool:
         if not isinstance(view, list | tuple):
@@ -148,7 +149,7 @@ def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> d
     unproved = {
         node
         for node, offset in run.catching_up.items()
-        if offset is None or run.survivor not in views or is_earlier(views.get(node))
+        if offset is None or run.final_primary not in views or is_earlier(views.get(node))
     }
     return {node: _elements(view) for node, view in views.items() if node not in unproved}
 
@@ -246,8 +247,8 @@ def _uneven(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow
 
 def _owed(facts: RunFacts, write: LedgerRow) -> bool:
     """Return whether a write was acknowledged, and no reported election dropped it."""
-    if facts.survivor_epoch is not None and write.epoch is not None and write.offset is not None:
-        return facts.lineage.contains(facts.survivor_epoch, write.epoch, write.offset) is not False
+    if facts.final_primary_epoch is not None and write.epoch is not None and write.offset is not None:
+        return facts.lineage.contains(facts.final_primary_epoch, write.epoch, write.offset) is not False
     return bool(facts.ledger.outcome[write.row] == OK)
 
 
@@ -286,7 +287,7 @@ def _of_writes(
         _KEEPS: f"{node} holds {write.element}, which {others} dropped or never had",
         _LACKS: f"{node} lacks {write.element}, which is on {others}",
     }[flaws[0].kind]
-    faults = last_fault(facts.run.episodes, [node], facts.run.stopped_ns)
+    faults = last_fault(facts.run.injections, [node], facts.run.stopped_ns)
     diagnosis = Diagnosis(
         clause="same-data",
         title=title,
@@ -298,7 +299,7 @@ def _of_writes(
         through=[(flaw.write.id,) for flaw in flaws if flaw.kind == flaws[0].kind],
     )
     read = decisive(facts.read_ns(write.key), wrong, kind)
-    return with_story(diagnosis, *write_steps(facts, write), *faults, read)
+    return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
 
 
 def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis:
@@ -308,7 +309,7 @@ def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis
     wrong = f"the elements of {key} in another order" if reordered else f"another value of {key}"
     kind = "other-order" if reordered else "other-value"
     steps = (
-        StoryStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
+        ExplanationStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),
         decisive(facts.read_ns(key), f"{other} shows {wrong} than {one}", kind),
     )
     sentence = _sentence(facts, f"{other} holds {wrong} than {one}")

@@ -1,12 +1,12 @@
 """Checks for dirty reads: reads of values that were lost later.
 
-With `on_ack`, a write becomes readable once it has the promised copies. So a value that a read showed may vanish
+With `on_ack`, a write becomes readable once it has the guaranteed copies. So a value that a read showed may vanish
 only if the contract permits the loss, even if the writer never got an answer. With `on_apply`, dirty reads are
 allowed and only counted. A write with an unknown outcome that becomes visible later is no dirty read.
 
 Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
 it, and a replaced primary counts as a replica there. With `peek_shows_pending_writes` it is judged only if
-another read than `peek` showed it. The promise `READS_LAST` forbids every dirty read.
+another read than `peek` showed it. The guarantee `READS_LAST` forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -28,24 +28,24 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Terms
-from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_story, write_steps
+from checkers.evidence.text import NO_FINAL_STATE, NO_RECOVERY, at, last_fault, with_explanation, write_steps
 from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
     Element,
+    ExplanationStep,
     Finding,
+    Guarantee,
     Operation,
-    Promise,
     RecordedRun,
     Role,
     StatusSample,
-    StoryStep,
     Visibility,
     decisive,
-    not_judged,
+    inconclusive_result,
+    not_applicable,
     result_of,
-    undecided,
 )
 from harness.history.history import INFO, OK
 from harness.text import plural
@@ -66,28 +66,30 @@ class DirtyReads(Checker):
         facts = RunFacts(run)
         if run.left_down:
             return result_of(
-                self.name, f"reads not compared: {NO_RECOVERY}", figures=_figures(()), applies=False
+                self.name, f"reads not compared: {NO_RECOVERY}", statistics=_statistics(()), applies=False
             )
         if not facts.ledger.final:
-            return replace(undecided(self.name, NO_FINAL_STATE), figures=_figures(()))
+            return replace(inconclusive_result(self.name, NO_FINAL_STATE), statistics=_statistics(()))
         if not run.derived(Sightings).any_shown:
-            return replace(not_judged(self.name, "no read of a client showed a value"), figures=_figures(()))
+            return replace(
+                not_applicable(self.name, "no read of a client showed a value"), statistics=_statistics(())
+            )
         losses = sorted(_read_and_lost(facts), key=lambda lost: _sighting(facts, lost).return_ns)
-        figures = _figures(losses)
+        statistics = _statistics(losses)
         summary = f"reads showed {plural(len(losses), 'element')} that did not last"
-        if run.contract.reads.visibility is Visibility.ON_APPLY and run.promise is not Promise.READS_LAST:
-            return result_of(self.name, f"{summary}, as on_apply allows", figures=figures)
+        if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
+            return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
         if not losses:
             if early := len(run.derived(Sightings).absent) - len(run.derived(_judged_sightings)):
                 who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
                 summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
-                return result_of(self.name, f"{summary}, as the contract allows", figures=figures)
-            return result_of(self.name, "every value that a read showed survived", figures=figures)
-        counts = ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
-        findings = LossTotals(run.episodes, losses).findings(
-            partial(_story, facts), partial(_diagnosis, facts), what="read and then lost"
+                return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
+            return result_of(self.name, "every value that a read showed survived", statistics=statistics)
+        counts = ", ".join(f"{statistics[status]} {status}" for status in LossStatus if statistics[status])
+        findings = LossTotals(run.injections, losses).findings(
+            partial(_explanation, facts), partial(_diagnosis, facts), what="read and then lost"
         )
-        return result_of(self.name, f"{summary}: {counts}", findings, figures=figures)
+        return result_of(self.name, f"{summary}: {counts}", findings, statistics=statistics)
 
 
 def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
@@ -106,15 +108,15 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
             degraded = _perhaps_degraded(facts, write, seen)
             trace = WriteTrace(write=replace(write, node=None), existed_ns=seen.return_ns, degraded=degraded)
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
-            if (promise := facts.run.promise) is Promise.READS_LAST:
-                reason = f"the scenario promises that {promise}"
+            if (guarantee := facts.run.guarantee) is Guarantee.READS_LAST:
+                reason = f"the scenario guarantees that {guarantee}"
                 classification = classification.overruled(LossStatus.FORBIDDEN, reason)
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
 
 
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
-    """Return whether a read had the right to show a write with fewer copies than the mode promises.
+    """Return whether a read had the right to show a write with fewer copies than the mode guarantees.
 
     A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports,
     only the next sample of the node that answered as the primary can rule that out.
@@ -138,7 +140,7 @@ def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
     facts, sightings = RunFacts(run), run.derived(Sightings)
     on_replicas = run.contract.reads.replicas_show_pending_writes
     in_peek = run.contract.reads.peek_shows_pending_writes
-    if not (on_replicas or in_peek) or run.promise is Promise.READS_LAST or not sightings.absent:
+    if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not sightings.absent:
         return sightings.absent
     writes = facts.ledger.absent()
     waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
@@ -178,12 +180,12 @@ def _sighting(facts: RunFacts, lost: LostElement) -> Sighting:
     return facts.run.derived(_judged_sightings)[lost.write.key, lost.write.value]
 
 
-def _figures(losses: Sequence[LostElement]) -> dict[str, int]:
+def _statistics(losses: Sequence[LostElement]) -> dict[str, int]:
     counts = Counter(lost.classification.status for lost in losses)
     return {"dirty_reads": len(losses), **{str(status): counts[status] for status in LossStatus}}
 
 
-def _story(facts: RunFacts, lost: LostElement) -> Finding:
+def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
     write, status = lost.write, lost.classification.status
     acknowledged = facts.ledger.outcome[write.row] == OK
     return Finding(
@@ -209,10 +211,10 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
     reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED
-    curable = unanswered and set(kinds) == {"peek"} and facts.run.promise is not Promise.READS_LAST
+    curable = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
-    before = last_fault(facts.run.episodes, [seen.node], seen.return_ns)
-    faults = [each for each in facts.run.episodes if each.id in found.episodes[:1] or each in before]
+    before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
+    faults = [each for each in facts.run.injections if each.id in found.injections[:1] or each in before]
     diagnosis = Diagnosis(
         clause=f"{found.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
@@ -224,8 +226,10 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         consequence=(reads, f"read {what}", f"reads {what}"),
     )
     shown = decisive(seen.return_ns, f"{seen.read} shows the write", found.how)
-    missing = StoryStep(facts.read_ns(write.key), f"the final read of {facts.run.survivor} lacks the write")
-    return with_story(diagnosis, *write_steps(facts, write), shown, *faults, missing)
+    missing = ExplanationStep(
+        facts.read_ns(write.key), f"the final read of {facts.run.final_primary} lacks the write"
+    )
+    return with_explanation(diagnosis, *write_steps(facts, write), shown, *faults, missing)
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:

@@ -34,13 +34,13 @@ from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Outcome,
     RecordedRun,
-    StoryStep,
     decisive,
-    doubt,
-    not_judged,
+    inconclusive_finding,
+    not_applicable,
     result_of,
     violation,
 )
@@ -386,9 +386,9 @@ class Linearizable(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         if why := why_not_ordered(run):
-            return not_judged(self.name, why)
+            return not_applicable(self.name, why)
         violations: list[_Violation] = []
-        undecided: dict[str, list[str]] = {}
+        inconclusive_result: dict[str, list[str]] = {}
         checked = unchecked = operations = 0
         for batch in keys(run):
             budget = _start_budget(run)
@@ -404,18 +404,21 @@ class Linearizable(Checker):
                 try:
                     violations += _check_key(key, model, [_call(each) for each in accesses], budget)
                 except LimitExceeded as limit:
-                    undecided.setdefault(str(limit), []).append(quoted(key))
+                    inconclusive_result.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
-            return not_judged(self.name, "no key was read that is a list, a set or a register")
+            return not_applicable(self.name, "no key was read that is a list, a set or a register")
         findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
-        findings += (doubt(why, f"keys: {first_few(names, MAX_LISTED)}") for why, names in undecided.items())
+        findings += (
+            inconclusive_finding(why, f"keys: {first_few(names, MAX_LISTED)}")
+            for why, names in inconclusive_result.items()
+        )
         result = result_of(
             self.name,
             f"{plural(operations, 'operation')} on {plural(checked, 'key')} that "
             f"{'was' if checked == 1 else 'were'} read: {len(violations)} not linearizable",
             (*findings, *unanswered),
-            figures={"keys": checked, "not_judged": unchecked, "failed": len(violations)},
+            statistics={"keys": checked, "not_applicable": unchecked, "failed": len(violations)},
             anomalies=("not-linearizable",) if violations else (),
         )
         return connected(run, result)
@@ -487,7 +490,9 @@ def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Find
     else:
         why = "is impossible: no order of the other operations explains its result"
     listed = found.proof[-MAX_LISTED:]
-    steps = [StoryStep(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]]
+    steps = [
+        ExplanationStep(call.return_ns, f"process {call.process}: {_describe(call)}") for call in listed[:-1]
+    ]
     last_step = "; ".join((f"process {last.process}: {_describe(last)}", *found.remarks))
     therefore = "therefore not linearizable"
     diagnosis = Diagnosis(

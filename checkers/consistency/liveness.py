@@ -1,6 +1,6 @@
 """Checks that the system recovers: it acknowledges writes after the last heal, and all nodes agree.
 
-A system that never acknowledges again keeps every promise of durability. The contract's rules for elections say
+A system that never acknowledges again keeps every guarantee of durability. The contract's rules for elections say
 which faults a cluster must survive (`harness.api.runbook`). Staying down is a violation if all of this is true:
 
 - Every fault was healed. Failover needs no operator, or a primary answers together with enough replicas.
@@ -33,22 +33,22 @@ from harness.api import (
     CheckResult,
     Contract,
     Damaged,
-    Death,
     Diagnosis,
     Effect,
     Elected,
-    Episode,
+    ExplanationStep,
     Failover,
+    Injection,
     NodeEvent,
     RecordedRun,
     Started,
     SteppedDown,
-    StoryStep,
+    UnexpectedExit,
     Waiting,
     decisive,
+    inconclusive_result,
     result_of,
     runbook,
-    undecided,
     violation,
 )
 from harness.api.checker import in_order
@@ -71,17 +71,17 @@ class Liveness(Checker):
     name = "liveness"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Judge the end of the run. O(episodes + events)."""
+        """Judge the end of the run. O(injections + events)."""
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
-        if (death := _by_itself(run)) is not None:
-            return self._violation(run, "no-crash", f"not all nodes recovered: {death.description}")
+        if (unexpected_exit := _by_itself(run)) is not None:
+            return self._violation(run, "no-crash", f"not all nodes recovered: {unexpected_exit.description}")
         excuse, events = _excuse(run), _before_rescue(run)
-        why = runbook.reason(_due_contract(run), run.episodes, events, counted=run.counted)
+        why = runbook.reason(_due_contract(run), run.injections, events, counted=run.counted)
         if excuse is not None and (why is None or not came_back):
             return result_of(self.name, f"not expected to recover: {excuse}")
         if why is not None:
@@ -90,33 +90,35 @@ class Liveness(Checker):
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
-            if unheard := set(run.contract.nodes).difference(rescue.compared, struck(run.episodes, RUINS)):
+            if unheard := set(run.contract.nodes).difference(rescue.compared, struck(run.injections, RUINS)):
                 silent = f"{names(unheard)} did not answer, and may have had newer data"
-                return undecided(self.name, f"{promoted}, but {silent}")
+                return inconclusive_result(self.name, f"{promoted}, but {silent}")
             if came_back:
                 return result_of(self.name, f"{promoted}, and all nodes agreed again")
-            return undecided(self.name, f"{promoted}, but nothing shows that all nodes recovered")
+            return inconclusive_result(self.name, f"{promoted}, but nothing shows that all nodes recovered")
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if rescue is not None:
             return self._violation(
                 run, "writes-resume", f"no write was acknowledged {within}, until an operator helped"
             )
         if run.recovered is None:
-            return undecided(self.name, "the run ended before recovery was tested")
-        if run.recovered and (refusing := struck(run.episodes, UNSOUND_DISK)):
+            return inconclusive_result(self.name, "the run ended before recovery was tested")
+        if run.recovered and (refusing := struck(run.injections, UNSOUND_DISK)):
             return result_of(
                 self.name,
                 f"writes were acknowledged after the last heal; {names(refusing)} may refuse its disk",
             )
-        if run.deaths:
-            return undecided(self.name, f"not all nodes recovered: {run.deaths[0].description}")
-        if run.recovered is False and run.survivor is not None:
-            gone = f"{run.survivor} answers, but the table or key that clients write to is gone"
-            return undecided(self.name, gone)
-        if run.recovered and run.survivor is None:
-            return undecided(self.name, "another primary took over while the nodes were read")
+        if run.unexpected_exits:
+            return inconclusive_result(
+                self.name, f"not all nodes recovered: {run.unexpected_exits[0].description}"
+            )
+        if run.recovered is False and run.final_primary is not None:
+            gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
+            return inconclusive_result(self.name, gone)
+        if run.recovered and run.final_primary is None:
+            return inconclusive_result(self.name, "another primary took over while the nodes were read")
         if waiting := _may_still_recover(run):
-            return undecided(self.name, f"{waiting}; a longer recovery_s may decide")
+            return inconclusive_result(self.name, f"{waiting}; a longer recovery_s may decide")
         if not run.recovered:
             return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
@@ -126,8 +128,8 @@ class Liveness(Checker):
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
-        faults = [episode for episode in run.episodes if not episode.compared]
-        lines = tuple(f"{episode.fault} of {names(episode.aimed_at)}: healed" for episode in faults)
+        faults = [injection for injection in run.injections if not injection.compared]
+        lines = tuple(f"{injection.fault} of {names(injection.aimed_at)}: healed" for injection in faults)
         diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
 
@@ -152,7 +154,7 @@ def _may_still_recover(run: RecordedRun) -> str | None:
     """Return why a sound cluster may have needed more time, or None."""
     if run.catching_up:
         return f"{names(run.catching_up)} had not yet caught up"
-    healed = [(each, each.until_ns / 1e9) for each in run.episodes if each.until_ns and not each.idle]
+    healed = [(each, each.until_ns / 1e9) for each in run.injections if each.until_ns and not each.idle]
     if not (run.contract.failover.reconnect_s and healed and _has_primary(run)):
         return None
     heard_s = max(
@@ -164,27 +166,27 @@ def _may_still_recover(run: RecordedRun) -> str | None:
     return f"the servers may need {needed_s:.0f} s to reconnect" if needed_s > run.recovery_s else None
 
 
-def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Episode]) -> Diagnosis:
+def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injection]) -> Diagnosis:
     """Diagnose a failure to recover. It follows from a refused disk if that is why a node stays down."""
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
-    if death := _by_itself(run):
-        refusing &= {death.node}
-        title = f"{death.node} exited by itself, and the cluster did not recover in full"
-        sentence = f"At {at(death.at_ns)} {death.description}."
-        faults = [each for each in faults if each.from_ns <= death.at_ns]
-        steps = [decisive(death.at_ns, death.description)]
+    if unexpected_exit := _by_itself(run):
+        refusing &= {unexpected_exit.node}
+        title = f"{unexpected_exit.node} exited by itself, and the cluster did not recover in full"
+        sentence = f"At {at(unexpected_exit.at_ns)} {unexpected_exit.description}."
+        faults = [each for each in faults if each.from_ns <= unexpected_exit.at_ns]
+        steps = [decisive(unexpected_exit.at_ns, unexpected_exit.description)]
     else:
         healed_ns = max((each.until_ns or 0 for each in faults), default=0)
         healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
         sentence = f"{healed}, but {_stuck(run)}."
-        steps = [StoryStep(healed_ns, "the last fault is healed")] if faults else []
+        steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
         steps.append(decisive(None, title))
     return Diagnosis(
         clause=clause,
         title=title,
         sentence=sentence,
         steps=in_order((*map(fault_step, faults[-3:]), *steps)),
-        episodes=tuple(each.id for each in reversed(faults[-3:])),
+        injections=tuple(each.id for each in reversed(faults[-3:])),
         follows=("retention/readable-disk",) if refusing else (),
     )
 
@@ -204,7 +206,7 @@ def _stuck(run: RecordedRun) -> str:
             f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
         )
     if run.protected is False:
-        return f"{run.survivor} went on marking its acknowledgements as degraded"
+        return f"{run.final_primary} went on marking its acknowledgements as degraded"
     applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
     if len(set(applied.values())) < 2:
         return "not every node confirmed that it had caught up with the primary"
@@ -217,10 +219,10 @@ def _excuse(run: RecordedRun) -> str | None:
     contract = run.contract
     if not run.recovery_expected:
         return "the scenario says so"
-    unhealed = [episode.fault for episode in run.episodes if not episode.heal_proven]
+    unhealed = [injection.fault for injection in run.injections if not injection.heal_proven]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
-    refusing = set(struck(run.episodes, UNSOUND_DISK))
+    refusing = set(struck(run.injections, UNSOUND_DISK))
     able = set(contract.nodes) - refusing
     if refusing and (
         len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
@@ -229,12 +231,12 @@ def _excuse(run: RecordedRun) -> str | None:
     return None
 
 
-def _by_itself(run: RecordedRun) -> Death | None:
+def _by_itself(run: RecordedRun) -> UnexpectedExit | None:
     """Return a process that certainly exited by itself, on a node whose disk no fault struck."""
-    excused = struck(run.episodes, (*RUINS, Effect.DISK_FAILED))
-    for death in run.deaths:
-        if not run.strangers and death.status > 0 and death.node not in excused:
-            return death
+    excused = struck(run.injections, (*RUINS, Effect.DISK_FAILED))
+    for unexpected_exit in run.unexpected_exits:
+        if not run.strangers and unexpected_exit.status > 0 and unexpected_exit.node not in excused:
+            return unexpected_exit
     return None
 
 
@@ -251,14 +253,14 @@ def _silent(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
 
     No report is due if the cluster had a primary, lost all disks, uses manual failover, or had too little time.
     """
-    left = set(run.contract.nodes) - set(struck(run.episodes, RUINS))
+    left = set(run.contract.nodes) - set(struck(run.injections, RUINS))
     by_itself = run.rescue is None and run.recovered is not False
     if by_itself or run.contract.failover.kind is Failover.MANUAL or not run.reports or not left:
         return False
-    if run.recovery_s < REPORT_WITHIN_S or run.deaths:
+    if run.recovery_s < REPORT_WITHIN_S or run.unexpected_exits:
         return False
-    faults = (episode for episode in run.episodes if not episode.compared)
-    healed_ns = max((episode.until_ns or 0 for episode in faults), default=0)
+    faults = (injection for injection in run.injections if not injection.compared)
+    healed_ns = max((injection.until_ns or 0 for injection in faults), default=0)
     primaries: set[str] = set()
     for event in events:
         match event:

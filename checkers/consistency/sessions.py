@@ -7,9 +7,10 @@
 - Prefix: a read that shows a write also shows every write acknowledged before that write was called. This implies
   the previous two, except for values that a client read before they were acknowledged.
 
-Only the primary promises the first two. Every node promises the others, because all nodes apply one log in order.
-If the primary's reads need not be linearizable in the run, the checker only measures. Only surviving writes count.
-An eager replica may show a write before the primary does, so there a write counts as read only once acknowledged.
+Only the primary guarantees the first two. Every node guarantees the others, because all nodes apply one log in
+order. If the primary's reads need not be linearizable in the run, the checker only measures. Only surviving
+writes count. An eager replica may show a write before the primary does, so there a write counts as read only
+once acknowledged.
 """
 
 import enum
@@ -34,21 +35,21 @@ from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Operation,
     RecordedRun,
-    StoryStep,
     decisive,
     result_of,
     violation,
 )
 from harness.text import plural
 
-STORIES = 5
+EXPLANATIONS = 5
 """The number of findings for each guarantee."""
 
 
-class Guarantee(enum.Enum):
+class SessionGuarantee(enum.Enum):
     """A session guarantee. The value describes the write that a violating read missed."""
 
     READ_YOUR_WRITES = "its client's own write"
@@ -58,16 +59,16 @@ class Guarantee(enum.Enum):
     PREFIX = "an acknowledged write, but showed a later write"
 
 
-_PRIMARY_ONLY = (Guarantee.READ_YOUR_WRITES, Guarantee.MONOTONIC_READS)
+_PRIMARY_ONLY = (SessionGuarantee.READ_YOUR_WRITES, SessionGuarantee.MONOTONIC_READS)
 
 _Shown = Mapping[str, set[int]]
 """The surviving values that a read showed, for each key that it asked for."""
 
 
-class _Breach(Struct, frozen=True):
+class _Violation(Struct, frozen=True):
     """A read missed a write, although it showed a `later` one or the operation `shown_by` had shown it."""
 
-    guarantee: Guarantee
+    guarantee: SessionGuarantee
     missed: SurvivingWrite
     later: SurvivingWrite | None = None
     shown_by: int | None = None
@@ -97,9 +98,9 @@ class Sessions(Checker):
             if role == "replica" and read.node is not None:
                 lags_ns[read.node].append(_lag_ns(surviving, read, shown))
         late, window_ns = _late_acknowledgements(facts.ledger)
-        figures = {
+        statistics = {
             **dict(sorted(counts.items())),
-            **dict(_lag_figures(lags_ns)),
+            **dict(_lag_statistics(lags_ns)),
             "late_acknowledgements": 0 if excuse else len(late),
             "epoch_window_s": window_ns / 1e9,
         }
@@ -110,9 +111,11 @@ class Sessions(Checker):
         if not (excuse or late or counts["primary_reads"] or counts["replica_reads"]):
             excuse = "no client read anything"
         if excuse:
-            return result_of(self.name, f"{summary}; not judged: {excuse}", figures=figures, applies=False)
-        fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:STORIES])
-        return result_of(self.name, summary, (*_findings(run, breaches), *fencing), figures=figures)
+            return result_of(
+                self.name, f"{summary}; not applicable: {excuse}", statistics=statistics, applies=False
+            )
+        fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
+        return result_of(self.name, summary, (*_findings(run, breaches), *fencing), statistics=statistics)
 
 
 class _Clients:
@@ -129,9 +132,9 @@ class _Clients:
         """For each key, client and value: the return time and the id of the first read that showed it."""
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
 
-    def observe(self, read: Operation, shown: _Shown) -> Iterable[_Breach]:
+    def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
         """Return a read's first breach of each guarantee, and remember what the read showed."""
-        first: dict[Guarantee, _Breach] = {}
+        first: dict[SessionGuarantee, _Violation] = {}
         for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
             first.setdefault(breach.guarantee, breach)
         now = (read.return_ns or read.call_ns, read.id)
@@ -148,15 +151,15 @@ class _Clients:
                 del self._saw[key], self._seen_by_any[key]
         return first.values()
 
-    def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Breach]:
+    def _of_session(self, read: Operation, shown: _Shown) -> Iterator[_Violation]:
         for key, values in shown.items():
             for write in self._surviving.before(key, read.call_ns + 1):
                 if write.process == read.process and write.value not in values:
-                    yield _Breach(Guarantee.READ_YOUR_WRITES, write)
+                    yield _Violation(SessionGuarantee.READ_YOUR_WRITES, write)
             for write, shown_by in self._read_before(read, key, self._seen_by_any[key] - values):
-                yield _Breach(Guarantee.MONOTONIC_READS, write, shown_by=shown_by)
+                yield _Violation(SessionGuarantee.MONOTONIC_READS, write, shown_by=shown_by)
 
-    def _out_of_order(self, shown: _Shown) -> Iterator[_Breach]:
+    def _out_of_order(self, shown: _Shown) -> Iterator[_Violation]:
         writes: list[SurvivingWrite] = []
         for key, values in shown.items():
             writes += map(self._surviving.of(key).by_value.__getitem__, values)
@@ -168,16 +171,16 @@ class _Clients:
                 if missed.value in values:
                     continue
                 if missed.return_ns < last.call_ns:
-                    yield _Breach(Guarantee.PREFIX, missed, last)
+                    yield _Violation(SessionGuarantee.PREFIX, missed, last)
                 for later in writes:
                     if later.process == missed.process and missed.return_ns <= later.call_ns:
-                        yield _Breach(Guarantee.MONOTONIC_WRITES, missed, later)
+                        yield _Violation(SessionGuarantee.MONOTONIC_WRITES, missed, later)
                         break
         missing = {key: gone for key, values in shown.items() if (gone := self._seen_by_any[key] - values)}
         for later in writes if missing else ():
             for key, gone in missing.items():
                 for missed, shown_by in self._read_before(later, key, gone):
-                    yield _Breach(Guarantee.WRITES_FOLLOW_READS, missed, later, shown_by)
+                    yield _Violation(SessionGuarantee.WRITES_FOLLOW_READS, missed, later, shown_by)
                     return
 
     def _read_before(
@@ -212,7 +215,7 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
     return shown
 
 
-def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Breach]]) -> Diagnosis:
+def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
     """Diagnose reads that went back in time, or reads with a gap. One read often breaks several guarantees."""
     misses, first = [(read, breach.missed) for read, breach in breaches], breaches[0][1]
     if first.later is not None:
@@ -222,8 +225,8 @@ def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Breach]]) 
     return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
 
 
-def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Breach]]) -> Iterator[Finding]:
-    counts = Counter[Guarantee]()
+def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Violation]]) -> Iterator[Finding]:
+    counts = Counter[SessionGuarantee]()
     ordered = sorted(breaches, key=lambda each: (each[0].return_ns, each[0].id))
     diagnoses = {
         own: _diagnosis(run, group)
@@ -232,15 +235,15 @@ def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Breach]]) -
     }
     for read, breach in ordered:
         counts[breach.guarantee] += 1
-        if counts[breach.guarantee] <= STORIES:
+        if counts[breach.guarantee] <= EXPLANATIONS:
             where = "the primary" if read.f == "get" else read.node
             title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
             yield violation(
-                title, *_story(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
+                title, *_explanation(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
             )
 
 
-def _story(read: Operation, breach: _Breach) -> Iterator[str]:
+def _explanation(read: Operation, breach: _Violation) -> Iterator[str]:
     missed, later = breach.missed, breach.later
     if missed.return_ns < FOREVER:
         yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
@@ -261,7 +264,7 @@ def _lag_ns(surviving: SurvivingWrites, read: Operation, shown: _Shown) -> int:
     return read.call_ns - min(missed_ns, default=read.call_ns)
 
 
-def _lag_figures(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, float]]:
+def _lag_statistics(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, float]]:
     for node, lags in sorted(lags_ns.items()):
         yield f"{node}_reads", len(lags)
         yield f"{node}_stale", len(lags) - lags.count(0)
@@ -297,8 +300,8 @@ def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
         sentence=f"At {at(write.end_ns)} {old} acknowledged {write.element} in epoch {write.epoch}, although "
         f"epoch {newer.epoch} had acknowledged writes since {at(newer.end_ns)}.",
         steps=(
-            StoryStep(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
-            StoryStep(write.call_ns, f"a client writes {write.element}"),
+            ExplanationStep(newer.end_ns, f"{new} acknowledges {newer.element} in epoch {newer.epoch}"),
+            ExplanationStep(write.call_ns, f"a client writes {write.element}"),
             decisive(write.end_ns, f"{old} acknowledges the write in epoch {write.epoch}"),
         ),
         operations=(write.id,),

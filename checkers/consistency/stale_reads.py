@@ -4,17 +4,17 @@ A lease lets only one node at a time answer as the primary. A deposed primary th
 primary that has not caught up, returns an old state. Each such read looks valid on its own.
 
 The checker compares each `get` with the surviving writes. Reads of a named node (`peek`) may be stale. With manual
-failover there is no lease, so nothing is promised. A forced promotion overrides the lease, so later reads
-are not judged.
+failover there is no lease, so nothing is guaranteed. A forced promotion overrides the lease, so later reads
+are not applicable.
 
 Checks that a bounded read shows every write that was acknowledged longer ago than its bound.
 
 A replica may answer a read with the bound L only if it is at most L behind. The replica learns its lag from the
 primary, which must hold its lease to report it. A replica that has heard nothing for L refuses the read. So the
-promise holds through partitions, pauses and failovers.
+guarantee holds through partitions, pauses and failovers.
 
 The checker compares each `get_within` with the surviving writes. If an operator promotes a node, the old primary
-may still hold its lease, so nothing is promised.
+may still hold its lease, so nothing is guaranteed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -37,14 +37,14 @@ from harness.api import (
     Permit,
     Reads,
     RecordedRun,
-    not_judged,
+    not_applicable,
     result_of,
     violation,
 )
 from harness.text import plural
 
-STORIES = 5
-"""The number of missed writes that get a story."""
+EXPLANATIONS = 5
+"""The number of missed writes that get an explanation."""
 
 
 class Recency(Checker):
@@ -54,7 +54,7 @@ class Recency(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         if run.contract.primary_reads is Reads.STALE:
-            return not_judged(self.name, "without leases an old primary may answer reads")
+            return not_applicable(self.name, "without leases an old primary may answer reads")
         if result := without_final_state(self.name, run):
             return result
         surviving = SurvivingWrites(run)
@@ -66,7 +66,7 @@ class Recency(Checker):
                 missed = surviving.missed(read, before_ns=read.call_ns)
                 stale += [(read, write) for write in missed if not _perhaps_restored(facts, read, write)]
         if not answered:
-            return not_judged(self.name, "the primary answered no read")
+            return not_applicable(self.name, "the primary answered no read")
         judged = plural(answered, "read")
         if not stale:
             return result_of(self.name, f"{judged} showed every earlier write that survived")
@@ -103,9 +103,9 @@ def _findings(
 ) -> Iterator[Finding]:
     role, what = "as the primary", "of the primary missed a write that had been acknowledged"
     diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
-    for read, write in misses[:STORIES]:
-        story = describe_miss(read, write, role=role)
-        yield violation(f"a read of {write.key} missed {write}", *story, diagnosis=diagnosis)
+    for read, write in misses[:EXPLANATIONS]:
+        explanation = describe_miss(read, write, role=role)
+        yield violation(f"a read of {write.key} missed {write}", *explanation, diagnosis=diagnosis)
 
 
 DRIFT = 0.1
@@ -120,9 +120,9 @@ class Staleness(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         answered = run.history.answered("get_within")
         if not answered:
-            return not_judged(self.name, "no bounded read was answered")
+            return not_applicable(self.name, "no bounded read was answered")
         if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
-            return not_judged(self.name, "leases don't hold when an operator promotes a node")
+            return not_applicable(self.name, "leases don't hold when an operator promotes a node")
         if result := without_final_state(self.name, run):
             return result
         surviving, judged = SurvivingWrites(run), plural(len(answered), "bounded read")
@@ -139,7 +139,7 @@ class Staleness(Checker):
             run, stale, clause="lag-bound", what="returned older data than the client allowed", role=role
         )
         return result_of(
-            self.name, summary, (_finding(read, write, diagnosis) for read, write in stale[:STORIES])
+            self.name, summary, (_finding(read, write, diagnosis) for read, write in stale[:EXPLANATIONS])
         )
 
 
@@ -149,7 +149,7 @@ def _bound_ns(read: Operation) -> int:
 
 def _finding(read: Operation, write: SurvivingWrite, diagnosis: Diagnosis) -> Finding:
     bound = seconds(_bound_ns(read))
-    story = describe_miss(read, write, role=f"as if at most {bound} behind")
+    explanation = describe_miss(read, write, role=f"as if at most {bound} behind")
     return violation(
-        f"a read of {write.key} with a bound of {bound} missed {write}", *story, diagnosis=diagnosis
+        f"a read of {write.key} with a bound of {bound} missed {write}", *explanation, diagnosis=diagnosis
     )

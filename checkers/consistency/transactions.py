@@ -41,15 +41,15 @@ from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Options,
     Outcome,
     RecordedRun,
     SettingError,
-    StoryStep,
     Verdict,
-    doubt,
-    not_judged,
+    inconclusive_finding,
+    not_applicable,
     result_of,
     violation,
 )
@@ -161,16 +161,18 @@ class RunTransactions(Checker):
         """Report each kind of anomaly as one finding. Only those that the level forbids are violations."""
         level, lost = self._options.model(run), LostBranches()
         if why := NO_RECOVERY if run.left_down else unknown_operations(run):
-            return not_judged(self.name, why)
+            return not_applicable(self.name, why)
         if why_not_ordered(run):
-            if run.survivor is None:
-                return not_judged(self.name, NO_FINAL_STATE)
+            if run.final_primary is None:
+                return not_applicable(self.name, NO_FINAL_STATE)
             lost = lost_branches(run)
         transactions = _list_transactions(run, lost.ids)
         unanswered = list(unanswered_transactions(run))
         has_reads = any(not step.is_append for each in transactions.values() for step in each.steps)
         if not (has_reads or lost.orphans or unanswered):
-            return not_judged(self.name, "no list was read" + " in the surviving history" * bool(lost.ids))
+            return not_applicable(
+                self.name, "no list was read" + " in the surviving history" * bool(lost.ids)
+            )
         anomalies, unchecked = find_anomalies(
             transactions, realtime=level == STRICTEST, time_limit_s=run.limits.time_limit_s
         )
@@ -187,17 +189,19 @@ class RunTransactions(Checker):
             summary += f"; the answers to {len(lost.ids)} of them belong to a lost branch, and are left out"
         findings = [
             *(_finding(cases, level, transactions) for cases in by_name.values()),
-            *map(doubt, unchecked),
+            *map(inconclusive_finding, unchecked),
             *unanswered,
         ]
-        figures = {
+        statistics = {
             "transactions": len(transactions),
             "anomalies": counts,
             "consistency": level,
             "left_out": len(lost.ids),
         }
         summary = "; ".join((summary, *unchecked))
-        return connected(run, result_of(self.name, summary, findings, figures=figures, anomalies=(*counts,)))
+        return connected(
+            run, result_of(self.name, summary, findings, statistics=statistics, anomalies=(*counts,))
+        )
 
 
 def find_anomalies(
@@ -642,7 +646,7 @@ def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Tr
         return Finding(
             verdict=Verdict.PASSED, title=f"{name}: {count}, which {level} allows", lines=tuple(lines)
         )
-    *steps, last = in_order(StoryStep(each.call_ns, str(each)) for each in involved[0][:_SHOWN])
+    *steps, last = in_order(ExplanationStep(each.call_ns, str(each)) for each in involved[0][:_SHOWN])
     diagnosis = Diagnosis(
         clause=name,
         title=f"the transactions are not {level}: {count} of {name}",

@@ -11,18 +11,18 @@ from typing import Any
 from checkers.consistency.transactions import FORBIDDEN, ModelOptions
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import answers_of, increments, unanswered_transactions
-from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_story
+from checkers.evidence.text import NO_FINAL_STATE, at, last_fault, with_explanation
 from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Operation,
     Outcome,
     RecordedRun,
-    StoryStep,
     decisive,
-    doubt,
+    inconclusive_finding,
     result_of,
     violation,
 )
@@ -49,7 +49,9 @@ class Transfers(Checker):
         unbalanced = [each for each in audits if _total(each) != 0]
         summary = f"{plural(len(audits), 'audit')}, {len(unbalanced)} with a wrong total"
         findings = (
-            [*_wrong_totals(unbalanced, len(audits))] if audits else [doubt("no audit was acknowledged")]
+            [*_wrong_totals(unbalanced, len(audits))]
+            if audits
+            else [inconclusive_finding("no audit was acknowledged")]
         )
         allows_read_skew = not run.contract.reads.snapshot_reads and "G-single" not in FORBIDDEN[model]
         if unbalanced and allows_read_skew and None not in map(_total, unbalanced):
@@ -60,13 +62,13 @@ class Transfers(Checker):
         if balances:
             summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
         elif not run.left_down:
-            findings.append(doubt(NO_FINAL_STATE))
-        figures = {
+            findings.append(inconclusive_finding(NO_FINAL_STATE))
+        statistics = {
             "audits": len(audits),
             "wrong_totals": len(unbalanced),
             "wrong_balances": len(wrong),
         }
-        return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), figures=figures)
+        return result_of(self.name, summary, (*_wrong_balances(run, wrong), *findings), statistics=statistics)
 
 
 def _is_audit(run: RecordedRun, transaction: Operation) -> bool:
@@ -84,7 +86,7 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
     if not wrong:
         return
     first, cases = wrong[0], [_describe_audit(each) for each in wrong]
-    call = StoryStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
+    call = ExplanationStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
         title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
@@ -125,15 +127,17 @@ def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> I
         for key, (found, due) in wrong.items()
     ]
     title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
-    faults = last_fault(run.episodes, run.contract.nodes, run.stopped_ns)
-    read = decisive(RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.survivor}: {cases[0]}")
+    faults = last_fault(run.injections, run.contract.nodes, run.stopped_ns)
+    read = decisive(
+        RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.final_primary}: {cases[0]}"
+    )
     diagnosis = Diagnosis(
         clause="whole-transfers",
         title=title,
         sentence=f"In the end {cases[0]}.",
         follows=("durability/exactly-once", "convergence"),
     )
-    yield violation(title, *_examples(cases), diagnosis=with_story(diagnosis, *faults, read))
+    yield violation(title, *_examples(cases), diagnosis=with_explanation(diagnosis, *faults, read))
 
 
 def _examples(cases: Sequence[str]) -> Sequence[str]:

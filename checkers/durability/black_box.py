@@ -2,13 +2,13 @@
 
 A fault explains a loss only until the write's *horizon*. That is the reply to the next write that survived in
 the same log: by then the surviving history lacked the lost write. The *successor* is the node that replied.
-Without such a write, the survivor is the successor, and there is no horizon.
+Without such a write, the final primary is the successor, and there is no horizon.
 
-Classifies a loss without reports, in a mode that promises copies on several nodes.
+Classifies a loss without reports, in a mode that guarantees copies on several nodes.
 
 The holders of the write are unknown, so the rules work with bounds on them. The node that acknowledged the write
 *certainly* held it, and so did the members of the sync set. A node *may* have held it if the write could reach
-that node in time. A system that keeps its promise had one of the *holder sets* between these bounds. A loss is
+that node in time. A system that keeps its guarantee had one of the *holder sets* between these bounds. A loss is
 
 - **forbidden** if no holder set has an excuse. Without any holder set, the write had too few copies;
 - **permitted** if a holder set has an excuse, and evidence shows that this excuse is what happened;
@@ -17,7 +17,7 @@ that node in time. A system that keeps its promise had one of the *holder sets* 
 A primary that lacks the write shows that it never held the write, unless it has crashed in between. The crash may
 have cost it a copy that it had confirmed, and no contract permits that.
 
-Classifies a loss without reports, in a mode that promises only the primary's own disk.
+Classifies a loss without reports, in a mode that guarantees only the primary's own disk.
 
 Such a mode permits a loss after the loss of that disk, or after a failover to a node that lacked the write. The
 loss is **permitted** only if evidence shows one of these. It is **unproved** if a failover may have escaped the
@@ -34,9 +34,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.durability.classification import (
-    Breach,
     Classification,
     LossStatus,
+    ViolationKind,
     forbidden,
     permitted,
     unproved,
@@ -44,7 +44,7 @@ from checkers.durability.classification import (
 from checkers.evidence.anomalous_reads import Sightings
 from checkers.evidence.copy_holders import Nodes, Reach, holder_sets
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_episodes, crashed, perhaps_alone
+from checkers.evidence.fault_effects import FOREVER, active_injections, crashed, perhaps_alone
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term, Terms
 from checkers.evidence.text import names
@@ -55,7 +55,7 @@ from harness.text import plural
 class WriteTrace(Struct, frozen=True, kw_only=True):
     """A write that certainly existed at `existed_ns`, and by the contract had its copies then.
 
-    If it is `degraded`, the contract promised only the primary's own copy.
+    If it is `degraded`, the contract guaranteed only the primary's own copy.
     """
 
     write: LedgerRow
@@ -80,8 +80,8 @@ class UnreportedLoss:
         self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
         self.degraded = trace.degraded
         self._write = trace.write
-        following = facts.next_survivor(trace.write.key, trace.existed_ns)
-        self.successor = following.node if following else facts.run.survivor
+        following = facts.next_surviving(trace.write.key, trace.existed_ns)
+        self.successor = following.node if following else facts.run.final_primary
         self.successor_ns = following.end_ns if following else FOREVER
         self.horizon_ns = (
             FOREVER if following is None or self._two_primaries(following) else self.successor_ns
@@ -97,13 +97,13 @@ class UnreportedLoss:
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
-        """The smallest sets of holders that would have kept the promise, each with its primary."""
+        """The smallest sets of holders that would have kept the guarantee, each with its primary."""
         silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.disturbed_ns
         alone = self.degraded or silent or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
-        """Return the nodes whose promised copy a fault may have destroyed by a time, or else by the horizon.
+        """Return the nodes whose guaranteed copy a fault may have destroyed by a time, or else by the horizon.
 
         The primary has its copy on disk in every mode. Damage has no horizon: it can make holes in a log.
         """
@@ -149,7 +149,11 @@ class UnreportedLoss:
         since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
         reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
         last_ns = (
-            self.successor_ns if node == self.successor else FOREVER if node == self.run.survivor else None
+            self.successor_ns
+            if node == self.successor
+            else FOREVER
+            if node == self.run.final_primary
+            else None
         )
         for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
             if read.call_ns >= since_ns and self.terms.serves(node, read.call_ns):
@@ -224,21 +228,23 @@ PROMOTIONS = 8
 
 def classify_by_holders(loss: UnreportedLoss) -> Classification:
     """Classify the loss of a write."""
-    promise = f"the contract promises copies {loss.contract.promise}"
+    guarantee = f"the contract guarantees copies {loss.contract.guarantee}"
     if not loss.holder_sets:
-        return forbidden(Breach.COPY_REMAINED, f"{promise}, but the write could not reach enough nodes")
-    doubt = None
+        return forbidden(
+            ViolationKind.COPY_REMAINED, f"{guarantee}, but the write could not reach enough nodes"
+        )
+    inconclusive_finding = None
     for excuse in _excuses(loss):
         if excuse.status is LossStatus.PERMITTED:
             return excuse
-        doubt = doubt or excuse
-    if doubt:
-        return doubt
+        inconclusive_finding = inconclusive_finding or excuse
+    if inconclusive_finding:
+        return inconclusive_finding
     if loss.degraded:
-        promise = "a degraded acknowledgement promises the primary's own disk"
+        guarantee = "a degraded acknowledgement guarantees the primary's own disk"
     gone = loss.destroyed(loss.node)
     destruction = f"{_destruction(gone)}, but of no other node" if gone else "no fault destroyed a copy"
-    return forbidden(Breach.COPY_REMAINED, f"{promise}; {destruction}")
+    return forbidden(ViolationKind.COPY_REMAINED, f"{guarantee}; {destruction}")
 
 
 def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
@@ -332,18 +338,20 @@ def classify_by_roles(loss: UnreportedLoss) -> Classification:
             )
     if not promotions and (rival := _rival(loss)):
         reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
-        return forbidden(Breach.STALE_PRIMARY, reason)
+        return forbidden(ViolationKind.STALE_PRIMARY, reason)
     if takeover := _takeover(loss, primary):
         return permitted(Permit.FAILOVER_SUFFIX, takeover)
-    if doubt := next(map(str, promotions), None) or _unseen_takeover(loss):
-        return unproved(doubt)
+    if inconclusive_finding := next(map(str, promotions), None) or _unseen_takeover(loss):
+        return unproved(inconclusive_finding)
     if spared:
         reason = f"{primary} lost its disk and went on without the write, although {names(spared)} held it"
-        return forbidden(Breach.HOLDER_UNHEARD, reason, spared)
+        return forbidden(ViolationKind.HOLDER_UNHEARD, reason, spared)
     if loss.successor is not None and loss.node not in (None, loss.successor) and not loss.run.reports:
-        return forbidden(Breach.WINNER_HELD, f"{loss.successor} took over, and must have held the write then")
+        return forbidden(
+            ViolationKind.WINNER_HELD, f"{loss.successor} took over, and must have held the write then"
+        )
     reason = "nothing shows a failover after the write, and no fault destroyed the primary's disk"
-    return forbidden(Breach.NO_FAILOVER, reason)
+    return forbidden(ViolationKind.NO_FAILOVER, reason)
 
 
 def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
@@ -370,7 +378,7 @@ def _rival(loss: UnreportedLoss) -> Term | None:
 def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
     """Return the evidence that another node took over, and may have lacked the write."""
     run = loss.run
-    for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
+    for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
         if each.has_effect(Effect.FAILED_OVER) and each.injection_proven:
             return f"another server took over behind {names(each.targets)}"
     since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
@@ -405,9 +413,11 @@ def _unseen_takeover(loss: UnreportedLoss) -> str | None:
     if run.reports:
         return None
     if loss.node is None and (len(loss.contract.nodes) == 1 or not run.statuses or loss.destroyed(None)):
-        for each in active_episodes(run.episodes, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
+        for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
             if not each.idle and not each.has_effect(Effect.PROMOTED):
-                return f"{each.fault} in episode {each.id} may have led to a failover, but nothing shows one"
+                return (
+                    f"{each.fault} in injection {each.id} may have led to a failover, but nothing shows one"
+                )
     if loss.contract.failover.kind is Failover.MANUAL or not run.statuses or not loss.deposed:
         return None
     first, last = (

@@ -5,15 +5,15 @@ The first of these questions that has an answer decides:
 1. Did a node reuse an epoch number? Then the order of events is unknown from that epoch on.
 2. Did a later entry of the same epoch survive? Then the log has a hole, which no contract permits.
 3. Which election dropped the write from the surviving history? If none did, only lost disks are an excuse.
-4. Did the winner or a voter hold the write on the promised medium? Then the election chose the wrong log. An
+4. Did the winner or a voter hold the write on the guaranteed medium? Then the election chose the wrong log. An
    operator may promote a node that lacks the write, but the promoted node must keep what it holds. An operator
    who takes the most advanced node compares all reachable logs, so none of these may have held the write.
 5. Was the write acknowledged with too few copies? Then no later event is an excuse.
 6. Which clause of the contract covers the fate of the copies? See `checkers.durability.by_node_events`.
 
 A node still owes a copy that it truncated, unless an earlier election was permitted to drop the write. A degraded
-acknowledgement promises only the copies that existed then. It gains full protection once an entry at the same or a
-later offset of the same history is acknowledged with all copies.
+acknowledgement guarantees only the copies that existed then. It gains full protection once an entry at the same
+or a later offset of the same history is acknowledged with all copies.
 
 Applies the clauses of a contract to a write that an election dropped.
 """
@@ -24,9 +24,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.durability.classification import (
-    Breach,
     Classification,
     LossStatus,
+    ViolationKind,
     forbidden,
     permitted,
     unproved,
@@ -67,7 +67,7 @@ class ReportClassifier:
                 f"{primary} reported no copy of the write, and no fault struck its disk"
             )
         return replace(
-            classification, copies=tuple(copies), episodes=self._episodes(write, copies, classification)
+            classification, copies=tuple(copies), injections=self._injections(write, copies, classification)
         )
 
     def _unaccounted(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
@@ -78,27 +78,29 @@ class ReportClassifier:
         return None if primary in known or facts.lied_to(since_ns=write.call_ns) else primary
 
     def _loss(self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int) -> Classification:
-        lineage, survivor_epoch = self._facts.lineage, self._facts.survivor_epoch
-        if max(epoch, survivor_epoch or 0) >= lineage.reliable_below:
+        lineage, final_primary_epoch = self._facts.lineage, self._facts.final_primary_epoch
+        if max(epoch, final_primary_epoch or 0) >= lineage.reliable_below:
             forgetful = names({after.node for _, after in lineage.forgotten})
             return unproved(f"{forgetful} had forgotten an epoch, so the order of epochs is unknown")
         _, later = self._survived.get(epoch, (-1, -1))
         if later > offset:
             return forbidden(
-                Breach.NOT_IN_STATE, f"a hole in the log: offset {later} of epoch {epoch} survived"
+                ViolationKind.NOT_IN_STATE, f"a hole in the log: offset {later} of epoch {epoch} survived"
             )
-        if survivor_epoch is None:
+        if final_primary_epoch is None:
             return unproved("the election of the surviving primary was not reported")
-        contained = lineage.contains(survivor_epoch, epoch, offset)
+        contained = lineage.contains(final_primary_epoch, epoch, offset)
         if contained is None:
             return unproved("an election before the surviving primary's was not reported")
         if contained:
-            must = f"no election dropped the write: the log of epoch {survivor_epoch} must contain it"
-            return self._not_dropped(write, copies, forbidden(Breach.NOT_IN_STATE, must))
-        election = lineage.dropped_by(survivor_epoch, epoch, offset)
+            must = f"no election dropped the write: the log of epoch {final_primary_epoch} must contain it"
+            return self._not_dropped(write, copies, forbidden(ViolationKind.NOT_IN_STATE, must))
+        election = lineage.dropped_by(final_primary_epoch, epoch, offset)
         if election is None:
-            older = f"epoch {epoch} acknowledged the write, but the older epoch {survivor_epoch} survived"
-            return self._not_dropped(write, copies, forbidden(Breach.OLDER_EPOCH, older))
+            older = (
+                f"epoch {epoch} acknowledged the write, but the older epoch {final_primary_epoch} survived"
+            )
+            return self._not_dropped(write, copies, forbidden(ViolationKind.OLDER_EPOCH, older))
         return self._dropped(write, copies, election)
 
     def _not_dropped(
@@ -134,7 +136,7 @@ class ReportClassifier:
             election=election,
             owed=tuple(owed),
             gone=tuple(gone),
-            promised_ns=self._promised_ns(write),
+            guaranteed_ns=self._guaranteed_ns(write),
             short=bool(self._short[write.row]),
             precedent=precedent,
             lied_to=self._facts.lied_to(
@@ -173,8 +175,8 @@ class ReportClassifier:
         first = followed and self._facts.lineage.dropped_by(followed.epoch, write.epoch, write.offset)
         return first if first in earlier else followed
 
-    def _promised_ns(self, write: LedgerRow) -> int:
-        """Return until when a new copy counts as promised: forever, or until a degraded write's return."""
+    def _guaranteed_ns(self, write: LedgerRow) -> int:
+        """Return until when a new copy counts as guaranteed: forever, or until a degraded write's return."""
         if not (write.degraded and self._facts.contract.copies.degrades) or self._covered(write):
             return FOREVER
         return write.end_ns + self._facts.tolerance_ns
@@ -189,18 +191,20 @@ class ReportClassifier:
             if epoch >= write.epoch
         )
 
-    def _episodes(
+    def _injections(
         self, write: LedgerRow, copies: Sequence[Copy], classification: Classification
     ) -> tuple[int, ...]:
         """Return the faults that destroyed copies or deposed the primary. The clause's own cause comes first."""
         until_ns = FOREVER if classification.election is None else classification.election.at_ns
-        lost = {copy.episode for copy in copies if copy.lost_by(until_ns)}
-        destroyed = [episode for episode in self._facts.run.episodes if episode.id in lost]
-        destroyed.sort(key=lambda episode: episode.from_ns, reverse=True)
+        lost = {copy.injection for copy in copies if copy.lost_by(until_ns)}
+        destroyed = [injection for injection in self._facts.run.injections if injection.id in lost]
+        destroyed.sort(key=lambda injection: injection.from_ns, reverse=True)
         primary = self._facts.primary_of(write)
-        deposed = suspects(self._facts.run.episodes, node=primary, since_ns=write.call_ns, until_ns=until_ns)
+        deposed = suspects(
+            self._facts.run.injections, node=primary, since_ns=write.call_ns, until_ns=until_ns
+        )
         ordered = (*destroyed, *deposed) if classification.permit in _ABOUT_COPIES else (*deposed, *destroyed)
-        return tuple(dict.fromkeys(episode.id for episode in ordered))
+        return tuple(dict.fromkeys(injection.id for injection in ordered))
 
 
 DISK_GONE = (CopyLoss.WIPED, CopyLoss.DAMAGED)
@@ -218,10 +222,10 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     """The node that acknowledged the write."""
     election: Elected
     owed: tuple[Copy, ...]
-    """The copies on the promised medium that no fault had destroyed. `gone` holds the others."""
+    """The copies on the guaranteed medium that no fault had destroyed. `gone` holds the others."""
     gone: tuple[Copy, ...]
-    promised_ns: int
-    """Copies made after this time were not promised."""
+    guaranteed_ns: int
+    """Copies made after this time were not guaranteed."""
     short: bool
     """The write was acknowledged with too few copies."""
     precedent: Classification | None
@@ -239,13 +243,13 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
         return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
 
     def since_ns(self, copy: Copy) -> int:
-        """Return when a copy reached the promised medium."""
+        """Return when a copy reached the guaranteed medium."""
         since_ns = copy.since_ns(self.contract.copies.replica_storage)
         return NEVER if since_ns is None else since_ns
 
-    def promised(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
-        """Return the copies that the acknowledgement promised."""
-        return tuple(copy for copy in copies if self.since_ns(copy) <= self.promised_ns)
+    def guaranteed(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
+        """Return the copies that the acknowledgement guaranteed."""
+        return tuple(copy for copy in copies if self.since_ns(copy) <= self.guaranteed_ns)
 
 
 def apply_clauses(dropped: DroppedWrite) -> Classification:
@@ -253,8 +257,8 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
     if objection := _wrong_log(dropped):
         return objection
     if dropped.short:
-        reason = "the write was acknowledged with fewer copies than promised, so nothing excuses it"
-        return forbidden(Breach.TOO_FEW_COPIES, reason)
+        reason = "the write was acknowledged with fewer copies than guaranteed, so nothing excuses it"
+        return forbidden(ViolationKind.TOO_FEW_COPIES, reason)
     if dropped.election.cause is Cause.OPERATOR and not dropped.compared:
         reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, reason)
@@ -283,20 +287,20 @@ def _wrong_log(dropped: DroppedWrite) -> Classification | None:
     mistake = f"; {names(cut)} truncated the write, and no election justified that" if cut else ""
     if election.node in holders:
         reason = f"{election.node} {verb} the write when it became primary of epoch {election.epoch}"
-        return forbidden(Breach.WINNER_HELD, reason + mistake)
+        return forbidden(ViolationKind.WINNER_HELD, reason + mistake)
     who = f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, which"
     if dropped.compared:
         compared = f"an operator compared the logs of {names(dropped.compared)}"
         who = f"{compared} and promoted {election.node} as the most advanced, but {names(holders)}"
-    return forbidden(Breach.VOTER_HELD, f"{who} {verb} the write{mistake}", holders)
+    return forbidden(ViolationKind.VOTER_HELD, f"{who} {verb} the write{mistake}", holders)
 
 
 def _after_a_failover(dropped: DroppedWrite) -> Classification:
-    """Apply the clauses of a mode that promises nothing beyond the primary's own disk."""
+    """Apply the clauses of a mode that guarantees nothing beyond the primary's own disk."""
     election, late_ns = dropped.election, dropped.write.call_ns - dropped.election.at_ns
     if dropped.contract.fenced and late_ns > dropped.tolerance_ns:
         return forbidden(
-            Breach.STALE_PRIMARY,
+            ViolationKind.STALE_PRIMARY,
             f"{dropped.primary or 'a stale primary'} accepted the write {seconds(late_ns)} after {election.node} "
             f"had become primary of epoch {election.epoch}",
         )
@@ -319,13 +323,13 @@ def _unheard(dropped: DroppedWrite) -> str:
 
 
 def _without_holders(dropped: DroppedWrite) -> Classification:
-    """Apply the clauses of the modes that promise copies on several nodes.
+    """Apply the clauses of the modes that guarantee copies on several nodes.
 
     Every copy that no fault destroyed is owed, whether or not the election heard its node. There are two
     exceptions. The contract may let an election give up on the former primary. And an election can't know better
     if a voter's disk lied.
     """
-    owed, gone = dropped.promised(dropped.owed), dropped.promised(dropped.gone)
+    owed, gone = dropped.guaranteed(dropped.owed), dropped.guaranteed(dropped.gone)
     if misled := dropped.lied_to & dropped.heard:
         return disks_lied(dropped.contract, misled)
     missed = {copy.node for copy in owed}
@@ -339,7 +343,7 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         late = dropped.write.call_ns > dropped.election.at_ns + dropped.tolerance_ns
         unfenced = late and missed & dropped.heard  # a voter took the write after its vote
         return forbidden(
-            Breach.STALE_PRIMARY if unfenced else Breach.HOLDER_UNHEARD,
+            ViolationKind.STALE_PRIMARY if unfenced else ViolationKind.HOLDER_UNHEARD,
             f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
             missed - dropped.heard or missed,
         )
@@ -373,4 +377,6 @@ def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
             return permitted(
                 permit, f"faults destroyed or damaged the disks of {holders}, and no other node held it"
             )
-    return forbidden(Breach.DISKS_LOST, "all copies were on lost disks, which the contract does not excuse")
+    return forbidden(
+        ViolationKind.DISKS_LOST, "all copies were on lost disks, which the contract does not excuse"
+    )

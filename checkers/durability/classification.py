@@ -18,7 +18,7 @@ class LossStatus(enum.StrEnum):
     PERMITTED = "permitted"
 
 
-class Breach(enum.StrEnum):
+class ViolationKind(enum.StrEnum):
     """How a forbidden loss came about, as far as the evidence shows."""
 
     VOTER_HELD = "voter-held-the-write"
@@ -31,14 +31,14 @@ class Breach(enum.StrEnum):
     DISKS_LOST = "disks-lost"
     AT_SWITCHOVER = "lost-at-a-switchover"
     NO_FAILOVER = "no-failover"
-    COPY_REMAINED = "promised-copy-not-destroyed"
+    COPY_REMAINED = "guaranteed-copy-not-destroyed"
 
 
 class Classification(Struct, frozen=True, kw_only=True):
     """The status of one lost write, with the reason and the evidence.
 
     `permit` is the clause that excuses the loss. `election` dropped the write from the surviving history. `copies`
-    are all reported copies. `episodes` are the ids of the faults that explain the loss, main cause first.
+    are all reported copies. `injections` are the ids of the faults that explain the loss, main cause first.
     """
 
     status: LossStatus
@@ -50,7 +50,7 @@ class Classification(Struct, frozen=True, kw_only=True):
     permit: Permit | None = None
     election: Elected | None = None
     copies: tuple[Copy, ...] = ()
-    episodes: tuple[int, ...] = ()
+    injections: tuple[int, ...] = ()
 
     def overruled(self, status: LossStatus, reason: str) -> "Classification":
         """Return the same evidence with another status, which no clause permits."""
@@ -64,7 +64,7 @@ def permitted(permit: Permit, reason: str) -> Classification:
     )
 
 
-def forbidden(how: Breach, reason: str, holders: Iterable[str] = ()) -> Classification:
+def forbidden(how: ViolationKind, reason: str, holders: Iterable[str] = ()) -> Classification:
     """Classify a loss as a violation."""
     return Classification(
         status=LossStatus.FORBIDDEN, reason=reason, how=how.value, holders=tuple(sorted(holders))

@@ -21,9 +21,9 @@ from checkers.durability import black_box
 from checkers.durability.black_box import UnreportedLoss, WriteTrace
 from checkers.durability.by_node_events import ReportClassifier
 from checkers.durability.classification import (
-    Breach,
     Classification,
     LossStatus,
+    ViolationKind,
     forbidden,
     permitted,
     unproved,
@@ -31,11 +31,11 @@ from checkers.durability.classification import (
 from checkers.evidence.copy_holders import Copies, count_copies
 from checkers.evidence.copy_lifetimes import fates
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_episodes, suspects
+from checkers.evidence.fault_effects import FOREVER, active_injections, suspects
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import Terms
 from checkers.evidence.text import at, names
-from harness.api import Effect, Episode, Permit, checker
+from harness.api import Effect, Injection, Permit, checker
 
 _AT_ONCE = 50_000
 """The number of writes whose copies are looked up together. Each takes half a kilobyte."""
@@ -49,7 +49,7 @@ class LostElement(Struct, frozen=True):
 
 
 class LossClassifier:
-    """Classifies the elements that the survivor's final state lacks.
+    """Classifies the elements that the final primary's final state lacks.
 
     If a fault declares no effects, a loss is forbidden only if no possible effect of that fault would excuse it.
     """
@@ -63,9 +63,9 @@ class LossClassifier:
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
         """Classify rows of the ledger. Rows with a log entry come first, by epoch and offset."""
-        if promise := self._facts.run.promise:
+        if guarantee := self._facts.run.guarantee:
             for lost in self._classify(rows):
-                reason = f"the scenario promises that {promise}; {lost.classification.reason}"
+                reason = f"the scenario guarantees that {guarantee}; {lost.classification.reason}"
                 yield LostElement(lost.write, lost.classification.overruled(LossStatus.FORBIDDEN, reason))
             return
         if self._at_worst is None:
@@ -121,14 +121,18 @@ class LossClassifier:
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
         found = self._after_force(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
-        causes = suspects(facts.run.episodes, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
-        found = replace(found, episodes=tuple(episode.id for episode in causes))
+        causes = suspects(facts.run.injections, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
+        found = replace(found, injections=tuple(injection.id for injection in causes))
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
     def _after_force(self, found: Classification, trace: WriteTrace) -> Classification:
         """Withdraw an accusation if an election could not know that a forced primary went on alone."""
         forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
-        if forced and trace.degraded and found.how in (Breach.HOLDER_UNHEARD, Breach.COPY_REMAINED):
+        if (
+            forced
+            and trace.degraded
+            and found.how in (ViolationKind.HOLDER_UNHEARD, ViolationKind.COPY_REMAINED)
+        ):
             reason = (
                 "an operator had forced a promotion, so no majority may have known of the degraded writes"
             )
@@ -152,7 +156,12 @@ class LossClassifier:
 
 
 _AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)
-_SUCCESSOR_LACKED = (Breach.COPY_REMAINED, Breach.HOLDER_UNHEARD, Breach.STALE_PRIMARY, Breach.VOTER_HELD)
+_SUCCESSOR_LACKED = (
+    ViolationKind.COPY_REMAINED,
+    ViolationKind.HOLDER_UNHEARD,
+    ViolationKind.STALE_PRIMARY,
+    ViolationKind.VOTER_HELD,
+)
 
 
 def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_ns: int) -> Classification:
@@ -165,14 +174,14 @@ def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_n
     if lossy and (excused or found.how in _SUCCESSOR_LACKED):
         ruling = permitted(Permit.SWITCHOVER_SUFFIX, reason)
     elif excused and _undisturbed(facts, switchover, min(write.call_ns, switchover.from_ns), until_ns):
-        ruling = forbidden(Breach.AT_SWITCHOVER, f"{reason}; a switchover may lose nothing")
+        ruling = forbidden(ViolationKind.AT_SWITCHOVER, f"{reason}; a switchover may lose nothing")
     else:
         ruling = found
-    episodes = tuple(dict.fromkeys((switchover.id, *found.episodes)))
-    return replace(ruling, election=found.election, copies=found.copies, episodes=episodes)
+    injections = tuple(dict.fromkeys((switchover.id, *found.injections)))
+    return replace(ruling, election=found.election, copies=found.copies, injections=injections)
 
 
-def _ending_its_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Episode | None:
+def _ending_its_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
     """Return the switchover by which the write's primary gave up the term in which it took the write."""
     for each in facts.switchovers:
         terms, primary = facts.run.derived(Terms), facts.primary_of(write)
@@ -184,16 +193,16 @@ def _ending_its_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Episod
     return None
 
 
-def _undisturbed(facts: RunFacts, switchover: Episode, since_ns: int, until_ns: int) -> bool:
+def _undisturbed(facts: RunFacts, switchover: Injection, since_ns: int, until_ns: int) -> bool:
     """Return whether the switchover was the only change of primary in an interval, and no node failed."""
     run = facts.run
-    others = (each for each in run.episodes if each is not switchover and not each.idle)
-    active = active_episodes(others, since_ns=since_ns, until_ns=until_ns)
+    others = (each for each in run.injections if each is not switchover and not each.idle)
+    active = active_injections(others, since_ns=since_ns, until_ns=until_ns)
     leaders = {term.node for term in run.derived(Terms).terms if since_ns < term.first_ns <= until_ns}
     return (
         switchover.injection_proven
         and not switchover.spared
         and leaders.issubset(switchover.targets)
         and all(each.effects == (Effect.SLOWED,) for each in active)
-        and not any(since_ns <= death.at_ns <= until_ns for death in run.deaths)
+        and not any(since_ns <= unexpected_exit.at_ns <= until_ns for unexpected_exit in run.unexpected_exits)
     )

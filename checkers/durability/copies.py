@@ -1,4 +1,4 @@
-"""Checks that each write had the promised copies when it was acknowledged.
+"""Checks that each write had the guaranteed copies when it was acknowledged.
 
 Too few copies are a violation even if nothing crashes. The evidence is what the nodes had reported when the client
 got its answer:
@@ -13,9 +13,11 @@ got its answer:
 - Otherwise the copy is unknown: the node's reports ended around then, or its next report is a restart. The write
   is inconclusive if the unknown copies would make enough, and a violation if not.
 - A lying disk counts as holding everything written during the lie, because its node could not know better.
-- If the system may degrade, a degraded acknowledgement promises the primary's disk and the nodes last reported as
+- If the system may degrade, a degraded acknowledgement guarantees the primary's disk and the nodes last reported
+as
   in sync. If that set changed between the call and the return, any of its states is enough.
-- If a witness records that state and no client is told, any write after a fault promises only the primary's disk.
+- If a witness records that state and no client is told, any write after a fault guarantees only the primary's
+disk.
   A stall or a cut that ends well within the system's timeouts is no such fault.
 
 If a system reports nothing, this checker can prove too few copies, but never enough. A copy then also counts as
@@ -40,19 +42,19 @@ from harness.api import (
     Medium,
     RecordedRun,
     Verdict,
-    doubt,
-    not_judged,
+    inconclusive_finding,
+    inconclusive_result,
+    not_applicable,
     result_of,
-    undecided,
 )
 from harness.text import plural
 
-STORIES = 10
-"""The number of acknowledgements that get a story. The others are only counted."""
+EXPLANATIONS = 10
+"""The number of acknowledgements that get an explanation. The others are only counted."""
 
 
 class CopiesAtAck(Checker):
-    """Checks that each write had the promised copies when it was acknowledged."""
+    """Checks that each write had the guaranteed copies when it was acknowledged."""
 
     name = "copies"
     judges_reports = True
@@ -67,67 +69,69 @@ class CopiesAtAck(Checker):
         short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
         if not run.reports:
             return _unreported(self.name, facts, copies)
-        figures = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
+        statistics = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
         if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
-            figures["fewest_disks"] = min(known)
+            statistics["fewest_disks"] = min(known)
         if not acknowledged:
-            return replace(undecided(self.name, "no write was acknowledged"), figures=figures)
+            return replace(inconclusive_result(self.name, "no write was acknowledged"), statistics=statistics)
         unknown = "acknowledged with copies that can't be proved"
         findings = [
             *_findings(facts, copies),
-            *_stories(facts, copies, copies.unproved, Verdict.INCONCLUSIVE, unknown),
+            *_explanations(facts, copies, copies.unproved, Verdict.INCONCLUSIVE, unknown),
         ]
         if untraced:
             title = f"{plural(untraced, 'acknowledged write')} without an epoch and offset in the reply"
-            findings.append(doubt(title))
+            findings.append(inconclusive_finding(title))
         if findings:
             summary = f"of {plural(acknowledged, 'acknowledged write')}, {short} had too few copies"
             summary += f"; {unproved + untraced} undecided" if unproved + untraced else ""
         else:
-            summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.promise}"
+            summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.guarantee}"
             summary += f"; {degraded} degraded, with fewer copies" if degraded else ""
-        return result_of(self.name, summary, findings, figures=figures)
+        return result_of(self.name, summary, findings, statistics=statistics)
 
 
 def _unreported(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
     ledger = facts.ledger
     if not (short := ledger.operations(copies.short)):
-        return not_judged(
+        return not_applicable(
             name, "the system does not report its copies, and every write could reach enough nodes"
         )
     stalled = any(copies.patterns[each].unflushed for each in set(copies.pattern[copies.short].tolist()))
     acknowledged = plural(ledger.operations(ledger.acknowledged()), "acknowledged write")
     summary = f"of {acknowledged}, {short} could reach too few {'disks' if stalled else 'nodes'}"
-    return result_of(name, summary, _findings(facts, copies), figures={"short": short})
+    return result_of(name, summary, _findings(facts, copies), statistics={"short": short})
 
 
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
     for mask, diagnosis in shortfalls(facts, copies):
-        for finding in _stories(facts, copies, mask, Verdict.FAILED, "acknowledged with too few copies"):
+        for finding in _explanations(facts, copies, mask, Verdict.FAILED, "acknowledged with too few copies"):
             yield replace(finding, diagnosis=diagnosis)
 
 
-def _stories(facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what: str) -> Iterator[Finding]:
+def _explanations(
+    facts: RunFacts, copies: Copies, mask: Mask, verdict: Verdict, what: str
+) -> Iterator[Finding]:
     writes = facts.ledger.writes(mask)
-    for write in islice(writes, STORIES):
-        lines = tuple(_story(facts, write, copies.holders(write.row)))
+    for write in islice(writes, EXPLANATIONS):
+        lines = tuple(_explanation(facts, write, copies.holders(write.row)))
         yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines)
     if others := [(write.epoch, write.offset) for write in writes]:
         yield rest(verdict, what, others)
 
 
-def _story(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
+def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
     contract, returned_ns = facts.contract, write.return_ns or 0
     degraded = " (degraded)" if holders.demand else ""
     entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
     yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"
     if holders.demand:
         others = " or ".join(names(nodes) for nodes in holders.demand if nodes)
-        yield "promised: on the primary's own disk" + (
+        yield "guaranteed: on the primary's own disk" + (
             f", and on the in-sync nodes: {others}" if others else ""
         )
     else:
-        yield f"promised: {contract.promise}"
+        yield f"guaranteed: {contract.guarantee}"
     if holders.unflushed:
         yield f"since {at(write.call_ns)}, no flush could finish on {names(holders.unflushed)}"
     if not facts.run.reports:

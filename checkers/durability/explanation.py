@@ -1,8 +1,9 @@
-"""Explains a group of lost writes in one sentence and a few steps, by the story of the first write.
+"""Explains a group of lost writes in one sentence and a few steps, by the explanation of the first write.
 
-With reports the story names the holders and the election. Without them it has only what clients and faults showed.
+With reports the explanation names the holders and the election. Without them it has only what clients and faults
+showed.
 
-The story of a lost write: who acknowledged it, which nodes held it, and what destroyed the copies.
+The explanation of a lost write: who acknowledged it, which nodes held it, and what destroyed the copies.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -10,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.durability.classification import Breach, Classification, LossStatus
+from checkers.durability.classification import Classification, LossStatus, ViolationKind
 from checkers.durability.classifier import LostElement
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
@@ -18,26 +19,26 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.positions import position_at
-from checkers.evidence.text import at, becomes_primary, fault_name, listed, names, seconds, with_story
-from harness.api import Cause, Diagnosis, Elected, Episode, Finding, StoryStep, Verdict, decisive
+from checkers.evidence.text import at, becomes_primary, fault_name, listed, names, seconds, with_explanation
+from harness.api import Cause, Diagnosis, Elected, ExplanationStep, Finding, Injection, Verdict, decisive
 from harness.api.injection import Effect, only_planned_work
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
 FAULTS = 3
-"""A story mentions at most this many faults, besides those that destroyed copies."""
+"""An explanation mentions at most this many faults, besides those that destroyed copies."""
 
 
 def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
     """Return the diagnosis of the operations `ids`, which were lost in the same way as `first`."""
     found, ledger = first.classification, facts.ledger
-    mode = "the scenario" if facts.run.promise else facts.contract.mode
+    mode = "the scenario" if facts.run.guarantee else facts.contract.mode
     ruling = {
         LossStatus.FORBIDDEN: f"{mode} forbids it",
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
-    no_failure = only_planned_work(facts.run.episodes) and not facts.run.deaths
+    no_failure = only_planned_work(facts.run.injections) and not facts.run.unexpected_exits
     if found.status is LossStatus.PERMITTED and no_failure:
         ruling += ", although no machine failed"
     alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
@@ -64,10 +65,10 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         through=through,
         consequence=(len(ids), "acknowledged write was lost", "acknowledged writes were lost"),
     )
-    return with_story(diagnosis, *faults, *steps)
+    return with_explanation(diagnosis, *faults, *steps)
 
 
-def destroyers(facts: RunFacts, lost: LostElement) -> list[Episode]:
+def destroyers(facts: RunFacts, lost: LostElement) -> list[Injection]:
     """Return the faults that destroyed a copy of the write before its loss was certain.
 
     Without reports any node may have had a copy. Then the result has the first fault that took each node's memory,
@@ -75,17 +76,17 @@ def destroyers(facts: RunFacts, lost: LostElement) -> list[Episode]:
     """
     by_ns = (_certain_ns(facts, lost) or FOREVER) + facts.tolerance_ns
     if copies := lost.classification.copies:
-        ids = {copy.episode for copy in copies if copy.lost_by(by_ns)}
+        ids = {copy.injection for copy in copies if copy.lost_by(by_ns)}
     else:
         first: dict[tuple[str, bool], int] = {}
         for gone in facts.destructions:
             if gone.until_ns >= lost.write.call_ns and gone.from_ns <= by_ns:
-                first.setdefault((gone.node, gone.disk), gone.episode)
+                first.setdefault((gone.node, gone.disk), gone.injection)
         ids = set(first.values())
-    return [each for each in facts.run.episodes if each.id in ids]
+    return [each for each in facts.run.injections if each.id in ids]
 
 
-def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Episode | None:
+def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injection | None:
     """Return the fault that destroyed the write's last copy, or None if a copy outlived the faults.
 
     Without reports that is the last fault which can have destroyed a copy before a later write survived.
@@ -93,8 +94,8 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Episo
     faults = destroyers(facts, lost)
     if copies := lost.classification.copies:
         last = max(copies, key=lambda copy: copy.lost_ns or FOREVER)
-        return next((each for each in faults if each.id == last.episode and each.injection_proven), None)
-    following, primary = facts.next_survivor(lost.write.key, lost.write.end_ns), facts.primary_of(lost.write)
+        return next((each for each in faults if each.id == last.injection and each.injection_proven), None)
+    following, primary = facts.next_surviving(lost.write.key, lost.write.end_ns), facts.primary_of(lost.write)
     faults = [each for each in faults if following is None or each.from_ns <= following.end_ns]
     own = [each for each in faults if primary in (None, *each.targets)]
     return max(faults if own and not alone else own, key=lambda each: each.from_ns, default=None)
@@ -118,23 +119,23 @@ def _explained_by(
     logs = ("retention", "truncation", "durability/unique-epochs")
     if found.status is not LossStatus.FORBIDDEN:
         return (), ()
-    if found.how == Breach.NOT_IN_STATE:
+    if found.how == ViolationKind.NOT_IN_STATE:
         return ("durability/atomicity", "convergence", *logs), [ids]
-    if found.how in (Breach.VOTER_HELD, Breach.WINNER_HELD):  # one copy would have been enough
+    if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):  # one copy would have been enough
         return logs, list(zip(ids))
     copies = ("copies",) if reports else ()  # without reports only some missing copies are ever proved
     return (*copies, *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
-def _faults(facts: RunFacts, lost: LostElement) -> list[Episode]:
+def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     """Return the faults that explain the loss, and those that were active at the acknowledgement."""
-    by_id, acked_ns = {each.id: each for each in facts.run.episodes}, lost.write.end_ns
+    by_id, acked_ns = {each.id: each for each in facts.run.injections}, lost.write.end_ns
     active = (
         each.id
         for each in by_id.values()
         if each.injection_proven and each.from_ns <= acked_ns <= (each.until_ns or acked_ns)
     )
-    faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.episodes, *active))]
+    faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.injections, *active))]
     if lost.classification.copies:
         return faults[:FAULTS]
     # The time of the loss is unknown, so the nearest faults matter most, and the next promotion.
@@ -151,35 +152,35 @@ def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None
     return next(ledger.writes(alone & ledger.lost() & np.isin(ledger.id, ids)), None) if several else None
 
 
-def _acknowledged(facts: RunFacts, lost: LostElement) -> StoryStep:
+def _acknowledged(facts: RunFacts, lost: LostElement) -> ExplanationStep:
     write, by_ns = lost.write, lost.write.end_ns + facts.tolerance_ns
     primary, degraded = facts.primary_of(write) or "the system", " as degraded" * write.degraded
     copies = lost.classification.copies
     disks = {copy.node for copy in copies if copy.disk_ns is not None and copy.disk_ns <= by_ns}
     if not disks:
-        return StoryStep(write.end_ns, f"{primary} acknowledges {write.element}{degraded}")
+        return ExplanationStep(write.end_ns, f"{primary} acknowledges {write.element}{degraded}")
     where = f"on the disk{'s' * (len(disks) > 1)} of {listed(disks)}"
-    return StoryStep(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
+    return ExplanationStep(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
 
 
 def _dropped(
     facts: RunFacts, lost: LostElement, election: Elected, *, one: bool
-) -> tuple[str, list[StoryStep]]:
+) -> tuple[str, list[ExplanationStep]]:
     """Return the sentence and the last steps for a write that an election dropped."""
     found, writes = lost.classification, "the write" if one else "the writes"
     holders, kind = listed(found.holders), found.how
     chosen = "promoted" if election.cause is Cause.OPERATOR else "elected"
     won = f"At {at(election.at_ns)} {election.node} was {chosen}"
     match found.how:
-        case Breach.VOTER_HELD:
+        case ViolationKind.VOTER_HELD:
             voted = "the operator had compared" if election.cause is Cause.OPERATOR else "voted for it"
             sentence = f"{won} although {_behind(facts, election, found.holders[0])}, which {voted}."
-        case Breach.HOLDER_UNHEARD:
+        case ViolationKind.HOLDER_UNHEARD:
             sentence = f"{won} by {listed(election.heard)} without {holders}, which held {writes}."
             kind = f"degraded-{kind}" if lost.write.degraded else kind
-        case Breach.WINNER_HELD:
+        case ViolationKind.WINNER_HELD:
             sentence = f"{won} with a log that lacked {writes}, although {election.node} had reported a copy."
-        case Breach.STALE_PRIMARY:
+        case ViolationKind.STALE_PRIMARY:
             late = seconds(lost.write.call_ns - election.at_ns)
             old = facts.primary_of(lost.write) or "a node"
             sentence = f"{won}, but {late} later the old primary, {old}, still accepted new writes."
@@ -190,16 +191,16 @@ def _dropped(
         case _:
             sentence = f"{won} without {writes}: {found.reason}."
     steps = [decisive(election.at_ns, f"{becomes_primary(election)}; its log lacks the write", kind)]
-    if found.how == Breach.STALE_PRIMARY:
+    if found.how == ViolationKind.STALE_PRIMARY:
         accepts = decisive(lost.write.call_ns, f"the old primary still accepts {lost.write.element}", kind)
-        steps = [StoryStep(election.at_ns, becomes_primary(election)), accepts]
+        steps = [ExplanationStep(election.at_ns, becomes_primary(election)), accepts]
     cuts = [(copy.lost_ns or 0, copy.node) for copy in found.copies if copy.loss is CopyLoss.TRUNCATED]
     steps.append(_acknowledged(facts, lost))
     if not cuts:
         return sentence, [*steps, _missing(facts, lost)]
     cut_ns, node = min(cuts)
     then = f" {node} then deleted {writes}." if cut_ns >= election.at_ns else ""
-    return sentence + then, [*steps, StoryStep(cut_ns, f"{node} deletes the write")]
+    return sentence + then, [*steps, ExplanationStep(cut_ns, f"{node} deletes the write")]
 
 
 def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
@@ -211,27 +212,35 @@ def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
 
 
 def _vanished(
-    facts: RunFacts, lost: LostElement, faults: list[Episode], last: Episode | None, *, one: bool, alone: bool
-) -> tuple[str, list[StoryStep]]:
+    facts: RunFacts,
+    lost: LostElement,
+    faults: list[Injection],
+    last: Injection | None,
+    *,
+    one: bool,
+    alone: bool,
+) -> tuple[str, list[ExplanationStep]]:
     """Return the sentence and the last steps for a write that no reported election dropped."""
-    found, survivor, primary = lost.classification, facts.run.survivor, facts.primary_of(lost.write)
+    found, final_primary, primary = lost.classification, facts.run.final_primary, facts.primary_of(lost.write)
     writes = "the write" if one else "the writes"
     acknowledged, missing = _acknowledged(facts, lost), _missing(facts, lost)
     successor = None if found.copies else _successor(facts, lost)
     steps, turn, kind = [acknowledged, missing], missing, found.how
     if successor:
-        turn = StoryStep(successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}")
+        turn = ExplanationStep(
+            successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}"
+        )
         steps.append(turn)
     later = [each for each in faults if each.from_ns > lost.write.end_ns]
     handovers = [each for each in faults if each in facts.switchovers]
-    if alone and kind == Breach.COPY_REMAINED:
+    if alone and kind == ViolationKind.COPY_REMAINED:
         turn, kind = acknowledged, "acknowledged-while-cut-off"
     elif not (successor or found.copies) and later and later[0].has_effect(Effect.MEMORY_LOST):
         kind += "+power-cut"
-    if found.how == Breach.NOT_IN_STATE:
-        sentence = f"The final state of {survivor} lacks {writes}, which no election had dropped."
+    if found.how == ViolationKind.NOT_IN_STATE:
+        sentence = f"The final state of {final_primary} lacks {writes}, which no election had dropped."
     elif found.copies:
-        sentence = f"The final state of {survivor} lacks {writes}: {found.reason}."
+        sentence = f"The final state of {final_primary} lacks {writes}: {found.reason}."
     else:
         which = "the write" if one else "one of these writes"
         sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
@@ -248,10 +257,10 @@ def _vanished(
     return sentence, [replace(step, kind=kind, decisive=True) if step is turn else step for step in steps]
 
 
-def _afterwards(facts: RunFacts, faults: Sequence[Episode], successor: LedgerRow | None) -> str:
+def _afterwards(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
     """Say what happened between a write's acknowledgement and the final read."""
     if successor is None:
-        return f"{facts.run.survivor} lacked the write in the end"
+        return f"{facts.run.final_primary} lacked the write in the end"
     for each in faults:
         if each in facts.switchovers and successor.node in each.targets and each.from_ns < successor.end_ns:
             return f"{fault_name(each)} began at {at(each.from_ns)}, and the write was lost"
@@ -273,14 +282,16 @@ def _successor(facts: RunFacts, lost: LostElement) -> LedgerRow | None:
     return None if write.node in (None, lost.write.node) else write
 
 
-def _missing(facts: RunFacts, lost: LostElement) -> StoryStep:
+def _missing(facts: RunFacts, lost: LostElement) -> ExplanationStep:
     key = lost.write.key
     error = f": {facts.ledger.gone[key]}" if key in facts.ledger.gone else ""
-    return StoryStep(facts.read_ns(key), f"the final read of {facts.run.survivor} lacks the write{error}")
+    return ExplanationStep(
+        facts.read_ns(key), f"the final read of {facts.run.final_primary} lacks the write{error}"
+    )
 
 
 COPIES = 3
-"""If a node stored and lost an entry more often than this, the story leaves out the copies in the middle."""
+"""If a node stored and lost an entry more often than this, the explanation leaves out the copies in the middle."""
 
 
 VERDICTS: Mapping[LossStatus, Verdict] = {
@@ -297,23 +308,25 @@ _GONE = {
 }
 
 
-def loss_story(facts: RunFacts, lost: LostElement) -> Finding:
-    """Return the story of a lost write: the events in order, and then the classification."""
-    ids = {*lost.classification.episodes, *(episode.id for episode in destroyers(facts, lost))}
-    episodes = [episode for episode in facts.run.episodes if episode.id in ids]
+def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
+    """Return the explanation of a lost write: the events in order, and then the classification."""
+    ids = {*lost.classification.injections, *(injection.id for injection in destroyers(facts, lost))}
+    injections = [injection for injection in facts.run.injections if injection.id in ids]
     events = [
         (lost.write.call_ns, f"called: {lost.write.element}"),
         (lost.write.end_ns, _describe_acknowledgement(facts, lost)),
     ]
     events += _copies(lost.classification.copies)
-    events += [(episode.from_ns, _fault(episode)) for episode in episodes]
+    events += [(injection.from_ns, _fault(injection)) for injection in injections]
     if lost.classification.election is not None:
         events.append((lost.classification.election.at_ns, _election(lost.classification.election)))
     lines = [f"{at(time_ns)}: {text}" for time_ns, text in sorted(events, key=lambda event: event[0])]
     if not lost.classification.copies:
         lines.append("the write's holders are unknown")
     if (said := facts.ledger.gone.get(lost.write.key)) is not None:
-        lines.append(f"in the end {facts.run.survivor} says that {lost.write.key} does not exist: {said}")
+        lines.append(
+            f"in the end {facts.run.final_primary} says that {lost.write.key} does not exist: {said}"
+        )
     return Finding(
         verdict=VERDICTS[lost.classification.status],
         title=f"{lost.write.element} was acknowledged and is lost: {lost.classification.status}",
@@ -348,14 +361,14 @@ def _copy(copy: Copy) -> Iterator[tuple[int, str]]:
     if copy.disk_ns is not None:
         yield copy.disk_ns, f"{copy.node} held the write on disk"
     if copy.loss is not None and copy.lost_ns is not None:
-        by = "" if copy.episode is None else f" (episode {copy.episode})"
+        by = "" if copy.injection is None else f" (injection {copy.injection})"
         yield copy.lost_ns, f"{copy.node} {_GONE[copy.loss]}{by}"
 
 
-def _fault(episode: Episode) -> str:
-    aim = f" of {names(episode.targets)}" if episode.targets else ""
-    until = "" if episode.until_ns is None else f", until {at(episode.until_ns)}"
-    return f"episode {episode.id}: {episode.fault}{aim}{until}"
+def _fault(injection: Injection) -> str:
+    aim = f" of {names(injection.targets)}" if injection.targets else ""
+    until = "" if injection.until_ns is None else f", until {at(injection.until_ns)}"
+    return f"injection {injection.id}: {injection.fault}{aim}{until}"
 
 
 def _election(election: Elected) -> str:

@@ -16,20 +16,20 @@ from msgspec.structs import replace
 from checkers.evidence.anomalous_reads import Sighting, Sightings
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.text import at, last_fault, names, with_story, write_steps
+from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
 from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Finding,
     Operation,
     Outcome,
     RecordedRun,
-    StoryStep,
     checker,
     decisive,
-    doubt,
-    not_judged,
+    inconclusive_finding,
+    not_applicable,
     result_of,
     runbook,
     violation,
@@ -38,7 +38,7 @@ from harness.api.injection import UNSOUND_DISK
 from harness.history.history import FAIL, INFO
 from harness.text import plural
 
-STORIES = 10
+EXPLANATIONS = 10
 """The number of findings of each kind. Further ones are only counted."""
 
 
@@ -63,20 +63,20 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
     ):
         if found := list(find(facts)):
             diagnosis = _diagnosis(facts, clause, title, found)
-            yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:STORIES])
-            if more := len(found[STORIES:]):
+            yield from (replace(each.finding, diagnosis=diagnosis) for each in found[:EXPLANATIONS])
+            if more := len(found[EXPLANATIONS:]):
                 yield violation(f"and {more} more of the same kind", diagnosis=diagnosis)
     yield from _impossible_counters(facts)
 
 
 def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Damage]) -> Diagnosis:
     first, ids = damages[0], list(dict.fromkeys(each.write.id for each in damages if each.write))
-    read = f"the final read of {facts.run.survivor}"
+    read = f"the final read of {facts.run.final_primary}"
     read_ns = facts.read_ns(first.key) or facts.run.stopped_ns
     if first.read:
         read, read_ns = first.read.read, first.read.return_ns
     by_ns = first.write.end_ns if first.write and clause == "failed-writes" else read_ns
-    faults = last_fault(facts.run.episodes, facts.contract.nodes, by_ns)
+    faults = last_fault(facts.run.injections, facts.contract.nodes, by_ns)
     diagnosis = Diagnosis(
         clause=clause,
         title=title.format(plural(len(ids or damages), "write")),
@@ -86,7 +86,7 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
         through=list(zip(ids)),
     )
     written = write_steps(facts, first.write) if first.write else ()
-    return with_story(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
+    return with_explanation(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
 
 
 def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
@@ -96,7 +96,7 @@ def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
         finding = violation(
             f"{write.element} was refused, but is in the final state",
             f"{at(write.call_ns)}: called; the system answered that the write failed",
-            f"the final state of {facts.run.survivor} shows it",
+            f"the final state of {facts.run.final_primary} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
     for (key, value), sighting in facts.run.derived(Sightings).refused.items():
@@ -227,11 +227,12 @@ def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: 
     return Diagnosis(
         clause=clause,
         title=title,
-        sentence=f"In the end {key} was {final:,} on {facts.run.survivor}, although {bound}.",
+        sentence=f"In the end {key} was {final:,} on {facts.run.final_primary}, although {bound}.",
         steps=(
-            StoryStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
+            ExplanationStep(facts.run.stopped_ns, f"the clients have stopped; {bound}"),
             decisive(
-                facts.read_ns(key), f"the final read of {facts.run.survivor} shows that {key} is {final:,}"
+                facts.read_ns(key),
+                f"the final read of {facts.run.final_primary} shows that {key} is {final:,}",
             ),
         ),
         follows=("durability/failed-writes",) if refused else ("convergence",) if final < least else (),
@@ -240,7 +241,7 @@ def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: 
 
 
 def _survives(facts: RunFacts, increment: Operation) -> bool:
-    lineage, epoch = facts.lineage, facts.survivor_epoch
+    lineage, epoch = facts.lineage, facts.final_primary_epoch
     if epoch is None or increment.epoch is None or increment.offset is None:
         return not facts.primary_may_change
     return epoch < lineage.reliable_below and bool(lineage.contains(epoch, increment.epoch, increment.offset))
@@ -257,15 +258,19 @@ class Integrity(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         if not run.inspections:
-            return not_judged(self.name, "the system has not checked its files")
+            return not_applicable(self.name, "the system has not checked its files")
         tools = names(dict.fromkeys(each.by for each in run.inspections.values()))
         damaged = {node: each for node, each in run.inspections.items() if each.damage}
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
-        struck = [node for node in runbook.struck(run.episodes, UNSOUND_DISK) if node in run.contract.nodes]
+        struck = [node for node in runbook.struck(run.injections, UNSOUND_DISK) if node in run.contract.nodes]
         excuse = f"a fault damaged the disk of {names(struck)}" if struck else checker.why(run)
         findings = []
         for node, each in damaged.items():
             title = f"{each.by} found damage on {node}"
-            findings.append(doubt(title, excuse, *each.damage) if excuse else violation(title, *each.damage))
+            findings.append(
+                inconclusive_finding(title, excuse, *each.damage)
+                if excuse
+                else violation(title, *each.damage)
+            )
         return result_of(self.name, f"{tools} found damage on {names(damaged)}", findings)

@@ -1,12 +1,12 @@
 """Checks that every acknowledged write survived the faults, or that the contract permits its loss.
 
-An element is lost if its write was acknowledged and the survivor's final state lacks it. `checkers.durability`
-classifies each loss, and also finds the damage that no contract permits.
+An element is lost if its write was acknowledged and the final primary's final state lacks it.
+`checkers.durability` classifies each loss, and also finds the damage that no contract permits.
 
 A run proves nothing if no write was acknowledged, or if the final state could not be read. Only writes whose keys
 were read at the end can count as lost.
 
-Sums up the lost writes of a run, and picks the losses that get a story.
+Sums up the lost writes of a run, and picks the losses that get an explanation.
 
 Most losses leave only a few numbers behind, so memory stays small however many writes a run loses.
 """
@@ -23,22 +23,22 @@ from msgspec.structs import replace
 
 from checkers.durability.classification import LossStatus
 from checkers.durability.classifier import LossClassifier, LostElement
-from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_story
+from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.text import at, becomes_primary, last_fault, names, rest, with_story
+from checkers.evidence.text import at, becomes_primary, last_fault, names, rest, with_explanation
 from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
     Elected,
-    Episode,
+    ExplanationStep,
     Finding,
+    Injection,
     RecordedRun,
-    StoryStep,
     Verdict,
     decisive,
-    doubt,
+    inconclusive_finding,
     result_of,
     violation,
 )
@@ -55,21 +55,21 @@ class Durability(Checker):
         facts = RunFacts(run)
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
-        totals = LossTotals(run.episodes, LossClassifier(facts).classify(rows))
+        totals = LossTotals(run.injections, LossClassifier(facts).classify(rows))
         rivals = tuple(_rivals(facts))
         others = (*integrity_violations(facts), *_gaps(facts))
-        story, diagnose = partial(loss_story, facts), partial(loss_diagnosis, facts)
-        findings = (*rivals, *totals.findings(story, diagnose, what="acknowledged and lost"), *others)
-        figures = {
+        explanation, diagnose = partial(loss_explanation, facts), partial(loss_diagnosis, facts)
+        findings = (*rivals, *totals.findings(explanation, diagnose, what="acknowledged and lost"), *others)
+        statistics = {
             "acknowledged": ledger.operations(ledger.acknowledged()),
             "degraded": ledger.operations(ledger.acknowledged() & ledger.degraded),
             "looked_for": ledger.operations(ledger.acknowledged() & ledger.covered),
         }
-        if figures["looked_for"]:
-            figures |= {**totals.counts(), **totals.rpo()}
-        summary = _summary(run, figures) + _gone(facts, rows) + _besides((*rivals, *others))
-        applies = bool(findings or figures["looked_for"])
-        return result_of(self.name, summary, findings, figures=figures, applies=applies)
+        if statistics["looked_for"]:
+            statistics |= {**totals.counts(), **totals.rpo()}
+        summary = _summary(run, statistics) + _gone(facts, rows) + _besides((*rivals, *others))
+        applies = bool(findings or statistics["looked_for"])
+        return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
 
 
 def _rivals(facts: RunFacts) -> Iterator[Finding]:
@@ -87,7 +87,7 @@ def _rivals(facts: RunFacts) -> Iterator[Finding]:
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
         excuse = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
         yield (
-            doubt(title, excuse)
+            inconclusive_finding(title, excuse)
             if forgetful
             else violation(title, diagnosis=_reused(facts, title, first, second, "two-primaries"))
         )
@@ -95,7 +95,7 @@ def _rivals(facts: RunFacts) -> Iterator[Finding]:
 
 def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: str) -> Diagnosis:
     """Diagnose an epoch number that was used again. Nodes can't tell the entries of the two epochs apart."""
-    faults, ledger = last_fault(facts.run.episodes, second.heard, second.at_ns), facts.ledger
+    faults, ledger = last_fault(facts.run.injections, second.heard, second.at_ns), facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
     diagnosis = Diagnosis(
         clause="unique-epochs",
@@ -104,28 +104,30 @@ def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: 
         f"{first.node} had begun epoch {first.epoch} at {at(first.at_ns)}; epoch numbers must grow.",
         operations=ledger.id[np.isin(ledger.epoch, (first.epoch, second.epoch)) | unanswered].tolist(),
     )
-    began = StoryStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
+    began = ExplanationStep(first.at_ns, f"{becomes_primary(first)}, in epoch {first.epoch}")
     again = decisive(second.at_ns, f"{becomes_primary(second)}, in epoch {second.epoch}", kind)
-    return with_story(diagnosis, began, *faults, again)
+    return with_explanation(diagnosis, began, *faults, again)
 
 
 def _gaps(facts: RunFacts) -> Iterator[Finding]:
     """Yield the gaps in the run's evidence."""
-    ledger, survivor = facts.ledger, facts.run.survivor
+    ledger, final_primary = facts.ledger, facts.run.final_primary
     acknowledged = ledger.acknowledged()
     if not acknowledged.any():
-        yield doubt("no write was acknowledged: the run proves nothing")
-    elif survivor is None:
-        if facts.run.promise or not facts.run.left_down:
-            yield doubt("no primary survived whose state could be read")
+        yield inconclusive_finding("no write was acknowledged: the run proves nothing")
+    elif final_primary is None:
+        if facts.run.guarantee or not facts.run.left_down:
+            yield inconclusive_finding("no primary survived whose state could be read")
     elif unread := ledger.operations(acknowledged & ~ledger.covered):
-        title = f"the final reads of {survivor} left out the keys of {plural(unread, 'acknowledged write')}"
+        title = (
+            f"the final reads of {final_primary} left out the keys of {plural(unread, 'acknowledged write')}"
+        )
         keys = sorted({write.key for write in ledger.writes(acknowledged & ~ledger.covered)})
-        yield doubt(title, f"keys {first_few(keys, 10)}")
+        yield inconclusive_finding(title, f"keys {first_few(keys, 10)}")
 
 
-def _summary(run: RecordedRun, figures: dict[str, Any]) -> str:
-    acknowledged, looked_for = figures["acknowledged"], figures["looked_for"]
+def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
+    acknowledged, looked_for = statistics["acknowledged"], statistics["looked_for"]
     if not acknowledged:
         return "no write was acknowledged"
     summary = f"{plural(acknowledged, 'write')} acknowledged"
@@ -133,20 +135,22 @@ def _summary(run: RecordedRun, figures: dict[str, Any]) -> str:
         return f"{summary}, not looked for" + ("; no recovery is expected" if run.left_down else "")
     if looked_for < acknowledged:
         summary += f", {looked_for} of them looked for"
-    summary += f", {figures['lost']} lost"
-    if figures["lost"]:
-        summary += ": " + ", ".join(f"{figures[status]} {status}" for status in LossStatus if figures[status])
+    summary += f", {statistics['lost']} lost"
+    if statistics["lost"]:
+        summary += ": " + ", ".join(
+            f"{statistics[status]} {status}" for status in LossStatus if statistics[status]
+        )
         if not run.reports:
             summary += ", by roles and faults alone, since the system does not report its copies"
     return summary
 
 
 def _gone(facts: RunFacts, rows: Sequence[int]) -> str:
-    """Quote the survivor's error if writes were lost together with their key or table."""
+    """Quote the final primary's error if writes were lost together with their key or table."""
     ledger = facts.ledger
     keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.gone)
     error = next((ledger.gone[key] for key in keys if key in ledger.gone), None)
-    return "" if error is None else f"; in the end {facts.run.survivor} says: {error}"
+    return "" if error is None else f"; in the end {facts.run.final_primary} says: {error}"
 
 
 def _besides(others: Sequence[Finding]) -> str:
@@ -157,8 +161,8 @@ def _besides(others: Sequence[Finding]) -> str:
     return f"; {titles[0]}" + (f", and {len(titles) - 1} more" if len(titles) > 1 else "")
 
 
-STORIES = 10
-"""The number of losses that get a story. The others are only counted."""
+EXPLANATIONS = 10
+"""The number of losses that get an explanation. The others are only counted."""
 
 
 class _LossGroup:
@@ -172,12 +176,12 @@ class _LossGroup:
 class LossTotals:
     """The totals of some losses of one run."""
 
-    def __init__(self, episodes: Iterable[Episode], losses: Iterable[LostElement]) -> None:
-        self._began = {episode.id: episode.from_ns for episode in episodes}
+    def __init__(self, injections: Iterable[Injection], losses: Iterable[LostElement]) -> None:
+        self._began = {injection.id: injection.from_ns for injection in injections}
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        """The times of the first and the last lost acknowledgement of each episode."""
+        """The times of the first and the last lost acknowledgement of each injection."""
         for loss in losses:
             self._add(loss)
 
@@ -197,7 +201,8 @@ class LossTotals:
         acknowledging during the fault, they run to the last lost acknowledgement.
         """
         ages = [
-            max(self._began[episode], last) - first for episode, (first, last) in self._acknowledged.items()
+            max(self._began[injection], last) - first
+            for injection, (first, last) in self._acknowledged.items()
         ]
         return {
             "rpo_operations": self.counts()["lost"],
@@ -207,20 +212,20 @@ class LossTotals:
 
     def findings(
         self,
-        story: Callable[[LostElement], Finding],
+        explanation: Callable[[LostElement], Finding],
         diagnose: Callable[[LostElement, Sequence[int]], Diagnosis],
         *,
         what: str,
     ) -> Iterator[Finding]:
-        """Yield the worst losses as stories, and the others as ranges of offsets under the title `what`.
+        """Yield the worst losses as explanations, and the others as ranges of offsets under the title `what`.
 
         `diagnose` gets the first loss of each group, and the ids of the group's operations.
         """
-        left = STORIES
+        left = EXPLANATIONS
         for status in LossStatus:
             for group in self._with(status):
                 diagnosis = diagnose(group.first[0], array("q", dict.fromkeys(group.ids)))
-                found = list(map(story, group.first[:left]))
+                found = list(map(explanation, group.first[:left]))
                 left -= len(found)
                 others = islice(zip(group.epochs, group.offsets, strict=True), len(found), None)
                 if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
@@ -232,13 +237,13 @@ class LossTotals:
 
     def _add(self, loss: LostElement) -> None:
         write, group = loss.write, self._groups[loss.classification.status, loss.classification.how]
-        if len(group.first) < STORIES:
+        if len(group.first) < EXPLANATIONS:
             group.first.append(loss)
         group.ids.append(write.id)
         group.epochs.append(-1 if write.epoch is None else write.epoch)
         group.offsets.append(-1 if write.offset is None else write.offset)
         self._bytes += write.size_bytes
-        if loss.classification.episodes and write.return_ns is not None:
-            episode, at_ns = loss.classification.episodes[0], write.return_ns
-            first, last = self._acknowledged.get(episode, (at_ns, at_ns))
-            self._acknowledged[episode] = (min(first, at_ns), max(last, at_ns))
+        if loss.classification.injections and write.return_ns is not None:
+            injection, at_ns = loss.classification.injections[0], write.return_ns
+            first, last = self._acknowledged.get(injection, (at_ns, at_ns))
+            self._acknowledged[injection] = (min(first, at_ns), max(last, at_ns))

@@ -30,7 +30,7 @@ from checkers.evidence.arrays import Mask
 from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.missing_copies import DISK_ERROR
-from checkers.evidence.text import at, last_fault, with_story, write_steps
+from checkers.evidence.text import at, last_fault, with_explanation, write_steps
 from harness.api import (
     Applied,
     Checker,
@@ -39,19 +39,19 @@ from harness.api import (
     Diagnosis,
     Effect,
     Elected,
-    Episode,
+    ExplanationStep,
     Finding,
+    Injection,
     Medium,
     NodeEvent,
     RecordedRun,
     Started,
     Stored,
-    StoryStep,
     Truncated,
     Verdict,
     decisive,
-    doubt,
-    not_judged,
+    inconclusive_finding,
+    not_applicable,
     result_of,
     violation,
 )
@@ -69,7 +69,7 @@ class Retention(Checker):
 
     def check(self, run: RecordedRun) -> CheckResult:
         if not run.reports:
-            return not_judged(self.name, "the system does not report what it stores")
+            return not_applicable(self.name, "the system does not report what it stores")
         logs = {node: _DurableLog(node, run) for node in {event.node for event in run.events}}
         findings: list[Finding] = []
         for event in run.events:
@@ -79,7 +79,7 @@ class Retention(Checker):
                 findings.extend(logs[event.node].apply(event))
         restarts = plural(sum(log.restarts for log in logs.values()), "restart")
         if not findings and not any(log.restarts for log in logs.values()):
-            return not_judged(self.name, "no node restarted")
+            return not_applicable(self.name, "no node restarted")
         if not findings:
             return result_of(self.name, f"all durable entries survived {restarts}")
         return result_of(self.name, f"of {restarts}, {len(findings)} lost durable entries", findings)
@@ -92,9 +92,13 @@ class _DurableLog:
         self.restarts = 0
         self._node = node
         self._facts = RunFacts(run)
-        self._episodes = [episode for episode in run.episodes if node in episode.targets]
+        self._injections = [injection for injection in run.injections if node in injection.targets]
         self._sealed = run.sealed or not run.strangers
-        self._deaths_ns = [death.at_ns for death in run.deaths if run.strangers and death.node == node]
+        self._unexpected_exits_ns = [
+            unexpected_exit.at_ns
+            for unexpected_exit in run.unexpected_exits
+            if run.strangers and unexpected_exit.node == node
+        ]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
         """(epoch, first offset, last offset, time of the report), by offset and without overlaps."""
@@ -143,12 +147,16 @@ class _DurableLog:
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
             follows=(f"copies/ack/{kind}",) if kind else (),
         )
-        sound = self._sealed and all(death_ns > event.at_ns for death_ns in self._deaths_ns)
+        sound = self._sealed and all(
+            unexpected_exit_ns > event.at_ns for unexpected_exit_ns in self._unexpected_exits_ns
+        )
         return Finding(
             verdict=Verdict.FAILED if sound else Verdict.INCONCLUSIVE,
             title=diagnosis.title,
             lines=(f"{at(event.at_ns)}: {event.reason}",),
-            diagnosis=self._with_story(diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind),
+            diagnosis=self._with_explanation(
+                diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind
+            ),
         )
 
     def _shortened(self, started: Started) -> Diagnosis:
@@ -166,16 +174,16 @@ class _DurableLog:
             follows=("copies",),
             through=[ledger.id[gone].tolist()],
         )
-        return self._with_story(diagnosis, started.at_ns, f"starts with {log}", kind)
+        return self._with_explanation(diagnosis, started.at_ns, f"starts with {log}", kind)
 
-    def _with_story(self, diagnosis: Diagnosis, at_ns: int, deed: str, kind: str) -> Diagnosis:
-        """Add the story: the node's last report, its last fault, and what it did then."""
+    def _with_explanation(self, diagnosis: Diagnosis, at_ns: int, deed: str, kind: str) -> Diagnosis:
+        """Add the explanation: the node's last report, its last fault, and what it did then."""
         reports = (
-            StoryStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
+            ExplanationStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
             for epoch, _, last, reported_ns in self._ranges[-1:]
         )
-        faults = last_fault(self._episodes, [self._node], at_ns)
-        return with_story(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {deed}", kind))
+        faults = last_fault(self._injections, [self._node], at_ns)
+        return with_explanation(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {deed}", kind))
 
     def _end(self) -> tuple[int, int]:
         epoch, _, last, _ = self._ranges[-1]
@@ -195,14 +203,14 @@ class _DurableLog:
         flips = self._struck(at_ns, (Effect.BIT_FLIPPED,))
         return len(flips) > 1 or (bool(flips) and bool(self._struck(at_ns, (Effect.MEMORY_LOST,))))
 
-    def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Episode]:
+    def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Injection]:
         """Return the faults with one of these effects that may have struck the node by this time."""
         by_ns = at_ns + self._facts.tolerance_ns
-        return [each for each in self._episodes if each.has_effect(*effects) and each.from_ns <= by_ns]
+        return [each for each in self._injections if each.has_effect(*effects) and each.from_ns <= by_ns]
 
 
-STORIES = 10
-"""The number of truncations that get a story, violations first. The summary counts all."""
+EXPLANATIONS = 10
+"""The number of truncations that get an explanation, violations first. The summary counts all."""
 
 
 class Truncation(Checker):
@@ -214,12 +222,14 @@ class Truncation(Checker):
     def check(self, run: RecordedRun) -> CheckResult:
         """Judge the run in O(events), plus one pass over the writes for each suspicious truncation."""
         if not run.reports:
-            return not_judged(self.name, "the system does not report what it cuts off its logs")
+            return not_applicable(self.name, "the system does not report what it cuts off its logs")
         cuts = [event for event in run.events if isinstance(event, Truncated)]
         if not cuts:
-            return not_judged(self.name, "no node reported that it cut its log")
+            return not_applicable(self.name, "no node reported that it cut its log")
         if all(cut.follows is None for cut in cuts):
-            return not_judged(self.name, "nodes that cut their logs do not report which primary they follow")
+            return not_applicable(
+                self.name, "nodes that cut their logs do not report which primary they follow"
+            )
         facts = RunFacts(run)
         findings = [finding for cut in cuts if (finding := _judged(facts, cut)) is not None]
         findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
@@ -229,8 +239,8 @@ class Truncation(Checker):
         )
         if unproved := len(findings) - wrong:
             summary += f"; {unproved} undecided"
-        figures = {"cuts": len(cuts), "wrong": wrong, "unproved": unproved}
-        return result_of(self.name, summary, findings[:STORIES], figures=figures)
+        statistics = {"cuts": len(cuts), "wrong": wrong, "unproved": unproved}
+        return result_of(self.name, summary, findings[:EXPLANATIONS], statistics=statistics)
 
 
 def _judged(facts: RunFacts, cut: Truncated) -> Finding | None:
@@ -247,7 +257,7 @@ def _judged(facts: RunFacts, cut: Truncated) -> Finding | None:
     if not (acknowledged & (taken | (ledger.epoch < 0))).any():
         return None
     unknown = "the log of its primary" if reach is None else "whether the writes were acknowledged by then"
-    return doubt(
+    return inconclusive_finding(
         f"{cut.node} may have cut off acknowledged writes that its primary had",
         f"{at(cut.at_ns)}: {_what(cut)}",
         f"not known: {unknown}",
@@ -259,13 +269,13 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
     count = plural(facts.ledger.operations(taken), "acknowledged write")
     elected = f"{primary.node} became primary of epoch {primary.epoch}"
     log = f"; its log ended with offset {primary.log_offset} of epoch {primary.log_epoch}"
-    story = [
+    explanation = [
         (write.end_ns, f"{write.element} was acknowledged as offset {write.offset} of epoch {write.epoch}"),
         (primary.at_ns, elected + log if primary.log_epoch else elected),
         (cut.at_ns, _what(cut)),
     ]
     title = f"{cut.node} cut off {count} that its primary {primary.node} held"
-    faults = last_fault(facts.run.episodes, [cut.node, write.node], cut.at_ns)
+    faults = last_fault(facts.run.injections, [cut.node, write.node], cut.at_ns)
     how = "installs a snapshot that lacks" if cut.by_snapshot else "deletes"
     deletes = f"{cut.node} follows {primary.node} and {how} the write, which {primary.node} holds"
     diagnosis = Diagnosis(
@@ -275,8 +285,10 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
         "although a node may delete only what its primary lacks.",
         operations=facts.ledger.id[taken].tolist(),
     )
-    diagnosis = with_story(diagnosis, *write_steps(facts, write), *faults, decisive(cut.at_ns, deletes))
-    return violation(title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(story)), diagnosis=diagnosis)
+    diagnosis = with_explanation(diagnosis, *write_steps(facts, write), *faults, decisive(cut.at_ns, deletes))
+    return violation(
+        title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(explanation)), diagnosis=diagnosis
+    )
 
 
 def _what(cut: Truncated) -> str:

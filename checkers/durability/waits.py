@@ -27,11 +27,11 @@ from harness.api import (
     CheckResult,
     Contract,
     Effect,
-    Episode,
+    Injection,
     Medium,
     Mode,
     RecordedRun,
-    doubt,
+    inconclusive_finding,
     result_of,
 )
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
@@ -57,10 +57,11 @@ class Waits(Checker):
         found = measure(run)
         missed = (each for each in found.copies if each.state == "missed")
         findings = [
-            doubt(f"the probe missed its premise for {each.copy}: {each.evidence}") for each in missed
+            inconclusive_finding(f"the probe missed its precondition for {each.copy}: {each.evidence}")
+            for each in missed
         ]
-        figures = {"measurement": msgspec.json.decode(msgspec.json.encode(found))}
-        return result_of(self.name, f"the system {found.conclusion}", findings, figures=figures)
+        statistics = {"measurement": msgspec.json.decode(msgspec.json.encode(found))}
+        return result_of(self.name, f"the system {found.conclusion}", findings, statistics=statistics)
 
 
 class _StalledSet(Struct, frozen=True, kw_only=True):
@@ -79,10 +80,10 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
 
 
 def measure(run: RecordedRun) -> Measurement:
-    """Return what the stalls of a run show, beside the promise."""
+    """Return what the stalls of a run show, beside the guarantee."""
     facts = RunFacts(run)
     sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
-    for blank in _promises(run.contract, run.first_primary):
+    for blank in _guarantees(run.contract, run.first_primary):
         own = [each for each in sets if each.copy is blank.copy]
         effect = Effect.NETWORK_CUT if blank.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
@@ -90,15 +91,17 @@ def measure(run: RecordedRun) -> Measurement:
         else:
             found = (_of_primary if blank.copy is Copy.PRIMARY_DISK else _of_replicas)(blank, own)
             copies.append(_judged(found, blank, own, run.contract.copies.required_nodes))
-    caveats = {proof.stall.caveat for each in run.episodes for proof in each.injected if proof.stall}
+    caveats = {
+        evidence.stall.caveat for each in run.injections for evidence in each.injected if evidence.stall
+    }
     return Measurement(
         copies=tuple(copies), behaves_as=_mode(run.contract, copies), caveats=tuple(sorted(caveats - {""}))
     )
 
 
-def _promises(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
+def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
     own = "yes, or one more replica's" if contract.copies.any_majority else "yes"
-    yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, promised=1, promise=own)
+    yield MeasuredCopy(copy=Copy.PRIMARY_DISK, nodes=1, guaranteed=1, guarantee=own)
     replicas, named = (
         len(contract.nodes) - 1,
         [node for node in contract.copies.required_nodes if node != primary],
@@ -109,8 +112,8 @@ def _promises(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]
             if (copy, contract.copies.replica_storage) == (Copy.REPLICA_DISK, Medium.MEMORY)
             else contract.copies.count - 1
         )
-        promise = _which(count, replicas, named) if count else "no"
-        yield MeasuredCopy(copy=copy, nodes=replicas, promised=count, promise=promise)
+        guarantee = _which(count, replicas, named) if count else "no"
+        yield MeasuredCopy(copy=copy, nodes=replicas, guaranteed=count, guarantee=guarantee)
 
 
 def _which(count: int, replicas: int, named: Sequence[str]) -> str:
@@ -122,21 +125,21 @@ def _which(count: int, replicas: int, named: Sequence[str]) -> str:
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     ledger, short = facts.ledger, count_copies(facts).short
     acknowledged = ledger.acknowledged()
-    calm, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[tuple[Episode, int, int]]]()
-    for episode in facts.run.episodes:
-        calm &= (ledger.return_ns < episode.from_ns) | (ledger.call_ns > (episode.healing_ns or FOREVER))
-        if stall := _stall(episode):
-            stalls.setdefault((stall[0], episode.aim), []).append((episode, *stall[1:]))
+    calm, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[tuple[Injection, int, int]]]()
+    for injection in facts.run.injections:
+        calm &= (ledger.return_ns < injection.from_ns) | (ledger.call_ns > (injection.healing_ns or FOREVER))
+        if stall := _stall(injection):
+            stalls.setdefault((stall[0], injection.aim), []).append((injection, *stall[1:]))
     if not calm.any():
         return
     long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[calm])
     for (copy, _), alike in stalls.items():
         called, passed, late, excused = (np.zeros_like(calm) for _ in range(4))
         long_stalls = 0
-        for episode, from_ns, until_ns in alike:
+        for injection, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
             ended = within & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
-            through = ended & acknowledged & (short | _is_regular(facts, episode, copy))
+            through = ended & acknowledged & (short | _is_regular(facts, injection, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
             called, passed = called | within, passed | through
             excused |= ended & acknowledged & ~through
@@ -153,20 +156,20 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         )
 
 
-def _stall(episode: Episode) -> tuple[Copy, int, int] | None:
-    """Return the copy that an episode stalled, and the time in which it did so on all its targets."""
-    if not (during := proved_during(episode)) or episode.spared or not episode.primary:
+def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
+    """Return the copy that an injection stalled, and the time in which it did so on all its targets."""
+    if not (during := proved_during(injection)) or injection.spared or not injection.primary:
         return None
-    if spans := episode.flushes_stalled.values():
-        copy = Copy.PRIMARY_DISK if episode.primary in episode.targets else Copy.REPLICA_DISK
+    if spans := injection.flushes_stalled.values():
+        copy = Copy.PRIMARY_DISK if injection.primary in injection.targets else Copy.REPLICA_DISK
         return copy, max(span[0] for span in spans), min(span[1] for span in spans)
-    return (Copy.REPLICA_MEMORY, *during) if any(proof.cut for proof in episode.injected) else None
+    return (Copy.REPLICA_MEMORY, *during) if any(evidence.cut for evidence in injection.injected) else None
 
 
-def _is_regular(facts: RunFacts, episode: Episode, copy: Copy) -> Mask:
+def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
     """Return the rows that neither another primary nor degraded operation may have let through a stall."""
     ledger = facts.ledger
-    regular: Mask = np.array([*(node == episode.primary for node in ledger.nodes), True])[ledger.node]
+    regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
 
@@ -185,7 +188,7 @@ def _of_replicas(blank: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCo
     """Return the weakest rule that explains each replica alone, and the growing sets."""
     replicas, passing = blank.nodes, [each for each in sets if each.passed]
     if passing and len(passing[-1].nodes) == replicas:
-        return _measured(blank, 0, f"does {'NOT' if blank.promised else 'not'} wait", passing[-1])
+        return _measured(blank, 0, f"does {'NOT' if blank.guaranteed else 'not'} wait", passing[-1])
     others = [each for each in sets if not any(each.nodes <= wider.nodes for wider in passing)]
     waiting = [each for each in others if each.waits]
     decided = all(any(part.nodes <= each.nodes for part in waiting) for each in others)
@@ -205,22 +208,22 @@ def _measured(blank: MeasuredCopy, count: int, behaviour: str, shown_by: _Stalle
 def _judged(
     found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
 ) -> MeasuredCopy:
-    """Call a promise broken only if `copies` proves it. A write may also be short of another copy than this."""
-    fewer = found.measured is not None and found.measured < found.promised
-    spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.promised
+    """Call a guarantee broken only if `copies` proves it. A write may also be short of another copy than this."""
+    fewer = found.measured is not None and found.measured < found.guaranteed
+    spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.guaranteed
     for stalled in reversed(sets):
         if (
             stalled.short
-            and found.promised
+            and found.guaranteed
             and (len(stalled.nodes) > spare or stalled.nodes.intersection(members))
         ):
             if not fewer:
                 found = _measured(
-                    blank, found.promised - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
+                    blank, found.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
                 )
             return replace(found, state="broken")
     if fewer or (found.measured is None and any(each.excused for each in sets)):
-        return replace(blank, evidence="writes passed, but perhaps after a time-out or a failover")
+        return replace(blank, evidence="writes passed, but perhaps after a timeout or a failover")
     if found.measured is None:
         return replace(blank, evidence="too few writes waited through a stall and were then acknowledged")
     return found
@@ -230,7 +233,7 @@ def _mode(contract: Contract, copies: Sequence[MeasuredCopy]) -> Mode | None:
     counts = [each.measured for each in copies]
     if None in counts or not counts[0]:
         return None
-    if counts == [each.promised for each in copies]:
+    if counts == [each.guaranteed for each in copies]:
         return contract.mode
     _, in_memory, on_disk = counts
     if not in_memory:

@@ -83,7 +83,7 @@ class Sightings:
         lossy = {
             facts.ledger.keys[code] for code in np.unique(facts.ledger.key[~facts.ledger.present]).tolist()
         }
-        promoted = {node for episode in facts.promotions for node in episode.targets}
+        promoted = {node for injection in facts.promotions for node in injection.targets}
         for operation in run.history:
             kinds = ("get", "peek") if operation.node in promoted else ("get",)
             if lossy and operation.node and operation.outcome is Outcome.OK and operation.f in kinds:

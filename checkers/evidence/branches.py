@@ -49,7 +49,7 @@ def lost_branches(run: RecordedRun) -> LostBranches:
 
 
 def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
-    """Return whether the answer may come from a log entry that the survivor lacks.
+    """Return whether the answer may come from a log entry that the final primary lacks.
 
     The elements alone don't show this: a client may have sent one write to the primaries of both branches. A
     `get` has no entry. It fits the surviving history if it shows a prefix of the final list.
@@ -60,7 +60,7 @@ def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
         shown = tuple(value for _, value in facts.run.workload.sees(operation))
         if shown == tuple(facts.ledger.final.get(operation.args[0], ())[: len(shown)]):
             return False
-    epoch, offset = facts.survivor_epoch, ENDLESS if operation.offset is None else operation.offset
+    epoch, offset = facts.final_primary_epoch, ENDLESS if operation.offset is None else operation.offset
     if epoch is None or epoch >= facts.lineage.reliable_below:
         return True
     return not facts.lineage.contains(epoch, operation.epoch, offset)

@@ -8,7 +8,7 @@ pattern. So a million rows cost a few array operations per node.
 Finds the nodes that a write may have reached, from the links and nodes that evidence proves cut or down.
 
 A write can travel over any path of open links, also through a witness. It can't travel through a client. A cut in
-one direction stops only that direction. The episodes divide the run into *stretches*, in which nothing changes.
+one direction stops only that direction. The injections divide the run into *stretches*, in which nothing changes.
 """
 
 from bisect import bisect_right
@@ -50,9 +50,11 @@ class Reach:
 
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
-        proved = [(each, *during) for each in run.episodes if (during := proved_during(each))]
-        destroyed = destructions(run.episodes, kills=run.contract.copies.kill_destroys_replica_copy)
-        cuts = {each.id: {link for proof in each.injected for link in proof.cut} for each, _, _ in proved}
+        proved = [(each, *during) for each in run.injections if (during := proved_during(each))]
+        destroyed = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
+        cuts = {
+            each.id: {link for evidence in each.injected for link in evidence.cut} for each, _, _ in proved
+        }
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}
         times = {at_ns for _, *during in proved for at_ns in during}
@@ -162,11 +164,11 @@ class Holders(Struct, frozen=True, kw_only=True):
         return self.disk | (self.unknown - self.unflushed)
 
     def enough(self, contract: Contract) -> bool:
-        """Return whether the known copies keep the promise."""
+        """Return whether the known copies keep the guarantee."""
         return self.primary is not None and self._satisfies(contract, self.primary, frozenset())
 
     def perhaps_enough(self, contract: Contract) -> bool:
-        """Return whether the promise is kept if every `unknown` node held the write."""
+        """Return whether the guarantee is kept if every `unknown` node held the write."""
         primaries = contract.nodes if self.primary is None else (self.primary,)
         return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
 
@@ -236,7 +238,7 @@ def _copies(run: RecordedRun) -> Copies:
 def holder_sets(
     facts: RunFacts, node: str | None, call_ns: int, until_ns: int, *, degraded: bool
 ) -> tuple[tuple[str, Nodes], ...]:
-    """Return the smallest sets of nodes that a write could reach in time, and that would keep the promise.
+    """Return the smallest sets of nodes that a write could reach in time, and that would keep the guarantee.
 
     Each set comes with its primary. That is `node`, unless it is unknown.
     """
@@ -285,7 +287,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
 
 
 def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, bool, int]:
-    """Rank the nodes that a write reached: they may keep the promise, or at least that of a degraded write."""
+    """Rank the nodes that a write reached: they may keep the guarantee, or at least that of a degraded write."""
     disks = nodes - unflushed
     enough = any(contract.enough(primary=node, on_disk=disks, in_memory=nodes) for node in disks)
     return enough, bool(disks), len(nodes)
@@ -310,7 +312,7 @@ def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
     """Return the rows whose call and reply lie within one stall of a node's flushes."""
-    spans = sorted(span for each in facts.run.episodes if (span := each.flushes_stalled.get(node)))
+    spans = sorted(span for each in facts.run.injections if (span := each.flushes_stalled.get(node)))
     if not spans:
         return np.zeros(len(rows), np.bool_)
     from_ns, until_ns = np.array([(-1, -1), *spans]).T

@@ -32,7 +32,7 @@ class Copy(Struct, frozen=True, kw_only=True):
     """One node's copy of an entry.
 
     `disk_ns` is None if the copy never reached the disk. `lost_ns` is the earliest time at which the copy may have
-    been destroyed, and `episode` is the fault that destroyed it.
+    been destroyed, and `injection` is the fault that destroyed it.
     """
 
     node: str
@@ -40,7 +40,7 @@ class Copy(Struct, frozen=True, kw_only=True):
     disk_ns: int | None
     loss: CopyLoss | None = None
     lost_ns: int | None = None
-    episode: int | None = None
+    injection: int | None = None
 
     def since_ns(self, medium: Medium) -> int | None:
         """Return when the copy reached `medium`. A copy on disk also counts as a copy in memory."""
@@ -59,7 +59,7 @@ class _Incident(Struct, frozen=True, kw_only=True):
     until: int
     first: int = 0
     last: int = NEVER
-    episode: int | None = None
+    injection: int | None = None
 
 
 def fates(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
@@ -96,7 +96,9 @@ def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[
             if incident is None:
                 yield index, copy
             elif _destroys(incident, copy, offset):
-                lost = replace(copy, loss=incident.loss, lost_ns=incident.from_ns, episode=incident.episode)
+                lost = replace(
+                    copy, loss=incident.loss, lost_ns=incident.from_ns, injection=incident.injection
+                )
                 yield index, lost
                 disk[index] = memory[index] = NEVER
 
@@ -119,7 +121,7 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
             loss=CopyLoss.DAMAGED if gone.damage else CopyLoss.WIPED if gone.disk else CopyLoss.UNFLUSHED,
             from_ns=gone.from_ns,
             until=facts.reports.position(gone.until_ns),
-            episode=gone.episode,
+            injection=gone.injection,
         )
         for gone in facts.destructions
         if gone.node == node

@@ -87,13 +87,13 @@ class Lineage(Struct, frozen=True, kw_only=True):
             if epoch > entry_epoch and self.contains(epoch, entry_epoch, offset) is False
         )
 
-    def dropped_by(self, survivor_epoch: int, entry_epoch: int, offset: int) -> Elected | None:
-        """Return the election that dropped the entry from the history of `survivor_epoch`.
+    def dropped_by(self, final_primary_epoch: int, entry_epoch: int, offset: int) -> Elected | None:
+        """Return the election that dropped the entry from the history of `final_primary_epoch`.
 
-        That is the survivor's first ancestor after the entry's epoch. The result is None if the surviving history
-        contains the entry, is older than the entry, or is unknown.
+        That is the final primary's first ancestor after the entry's epoch. The result is None if the surviving
+        history contains the entry, is older than the entry, or is unknown.
         """
-        if self.contains(survivor_epoch, entry_epoch, offset) is not False:
+        if self.contains(final_primary_epoch, entry_epoch, offset) is not False:
             return None
-        later = [epoch for epoch in self.chain(survivor_epoch) if epoch > entry_epoch]
+        later = [epoch for epoch in self.chain(final_primary_epoch) if epoch > entry_epoch]
         return self.elections[later[-1]] if later else None

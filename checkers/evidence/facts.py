@@ -9,10 +9,16 @@ from msgspec.structs import replace
 
 from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.epochs import ENDLESS, Lineage
-from checkers.evidence.fault_effects import FOREVER, active_episodes, destructions, lying_disks, perhaps_down
+from checkers.evidence.fault_effects import (
+    FOREVER,
+    active_injections,
+    destructions,
+    lying_disks,
+    perhaps_down,
+)
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.node_events import ReportIndex
-from harness.api import Cause, Effect, Elected, Episode, Reads, RecordedRun
+from harness.api import Cause, Effect, Elected, Injection, Reads, RecordedRun
 from harness.api.system import MOST_ADVANCED
 
 
@@ -27,12 +33,14 @@ class RunFacts:
         self.run = run
         self.contract = run.contract
         self.tolerance_ns = run.clock_error_ns
-        self.destructions = destructions(run.episodes, kills=run.contract.copies.kill_destroys_replica_copy)
-        self.lying_disks = lying_disks(run.episodes)
-        forced = (each.from_ns for each in run.episodes if each.has_effect(Effect.FORCED))
+        self.destructions = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
+        self.lying_disks = lying_disks(run.injections)
+        forced = (each.from_ns for each in run.injections if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
-        self.switchovers = [episode for episode in run.episodes if episode.has_effect(Effect.SWITCHED_OVER)]
-        self.promotions = [episode for episode in run.episodes if episode.has_effect(Effect.PROMOTED)]
+        self.switchovers = [
+            injection for injection in run.injections if injection.has_effect(Effect.SWITCHED_OVER)
+        ]
+        self.promotions = [injection for injection in run.injections if injection.has_effect(Effect.PROMOTED)]
 
     @cached_property
     def ledger(self) -> Ledger:
@@ -58,20 +66,23 @@ class RunFacts:
 
         A stall of flushes or a cut is no such fault, if it is alone and ends well within the system's timeouts.
         """
-        episodes = sorted(
-            (each for each in self.run.episodes if not each.idle), key=lambda each: each.from_ns
+        injections = sorted(
+            (each for each in self.run.injections if not each.idle), key=lambda each: each.from_ns
         )
-        for episode, following in zip_longest(episodes, episodes[1:]):
-            end_ns = episode.until_ns or FOREVER
-            cut, lasted_s = any(proof.cut for proof in episode.injected), (end_ns - episode.from_ns) / 1e9
+        for injection, following in zip_longest(injections, injections[1:]):
+            end_ns = injection.until_ns or FOREVER
+            cut, lasted_s = (
+                any(evidence.cut for evidence in injection.injected),
+                (end_ns - injection.from_ns) / 1e9,
+            )
             # TCP resends after 0.2 s and then doubles its pauses, so the silence outlasts a cut.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
             if (
-                not (cut or episode.flushes_stalled)
+                not (cut or injection.flushes_stalled)
                 or not brief
                 or (following and following.from_ns <= end_ns)
             ):
-                return episode.from_ns
+                return injection.from_ns
         return FOREVER
 
     @cached_property
@@ -80,10 +91,10 @@ class RunFacts:
         return self.run.derived(_lineage)
 
     @cached_property
-    def survivor_epoch(self) -> int | None:
-        """The survivor's last epoch as primary, or None if it reported no election."""
-        survivor = self.run.survivor
-        last = self.lineage.last.get(survivor) if survivor is not None else None
+    def final_primary_epoch(self) -> int | None:
+        """The final primary's last epoch as primary, or None if it reported no election."""
+        final_primary = self.run.final_primary
+        last = self.lineage.last.get(final_primary) if final_primary is not None else None
         return last.epoch if last else None
 
     def may_forget(self, before: Elected, after: Elected) -> bool:
@@ -107,8 +118,8 @@ class RunFacts:
             for gone in self.destructions
         )
 
-    def promotion_of(self, election: Elected) -> Episode | None:
-        """Return the episode in which an operator ordered an election."""
+    def promotion_of(self, election: Elected) -> Injection | None:
+        """Return the injection in which an operator ordered an election."""
         ordered = (
             each
             for each in self.promotions
@@ -118,18 +129,18 @@ class RunFacts:
         )
         return max(ordered, key=lambda each: each.from_ns, default=None)
 
-    def asked(self, promotion: Episode) -> frozenset[str]:
+    def asked(self, promotion: Injection) -> frozenset[str]:
         """Return the nodes whose logs an operator certainly compared, to promote the most advanced."""
         if promotion.compared or promotion.aim != MOST_ADVANCED:
             return frozenset(promotion.compared or promotion.candidates)
-        return frozenset(self.contract.nodes) - perhaps_down(self.run.episodes, promotion.from_ns)
+        return frozenset(self.contract.nodes) - perhaps_down(self.run.injections, promotion.from_ns)
 
-    def next_survivor(self, key: str, after_ns: int) -> LedgerRow | None:
+    def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
         """Return the first acknowledged write that was called after a time, and survived in the log of a key.
 
         All keys share one log if the nodes state offsets. Otherwise each key may have a log of its own.
         """
-        logs = self.run.derived(_survivors_by_log)
+        logs = self.run.derived(_surviving_writes_by_log)
         calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
         place = bisect_right(calls_ns, after_ns)
         return self.ledger.write(int(rows[place])) if place < len(rows) else None
@@ -140,12 +151,12 @@ class RunFacts:
 
         An element can outlive its entry: a client that got no answer may have sent the write to two primaries.
         """
-        ledger, survivor_epoch = self.ledger, self.survivor_epoch
+        ledger, final_primary_epoch = self.ledger, self.final_primary_epoch
         epochs, ranks = np.unique(ledger.epoch, return_inverse=True)
         reach = np.full(len(epochs), ENDLESS, dtype=np.int64)
         for index, epoch in enumerate(epochs.tolist()):
-            if survivor_epoch is not None and epoch >= 0:
-                known = self.lineage.reach(survivor_epoch, epoch)
+            if final_primary_epoch is not None and epoch >= 0:
+                known = self.lineage.reach(final_primary_epoch, epoch)
                 reach[index] = ENDLESS if known is None else known
         survived: Mask = ledger.present & (ledger.offset <= reach[ranks])
         return survived
@@ -176,7 +187,7 @@ class RunFacts:
         """Whether another primary took over. Without reports: whether a fault may have caused that."""
         if self.run.reports:
             return any(event.cause is not Cause.BOOTSTRAP for event in self.lineage.elections.values())
-        return bool(active_episodes(self.run.episodes, since_ns=0))
+        return bool(active_injections(self.run.injections, since_ns=0))
 
     @property
     def operator_promoted(self) -> bool:
@@ -190,7 +201,7 @@ class RunFacts:
         Each of these events may lose a write that a read has shown. A power cut alone must not, in any mode.
         """
         if self.contract.primary_reads is not Reads.LINEARIZABLE:
-            return "the contract does not promise linearizable reads"
+            return "the contract does not guarantee linearizable reads"
         if self.operator_promoted:
             return "an operator promoted a node"
         if any(election.gave_up_on for election in self.lineage.elections.values()):
@@ -216,7 +227,7 @@ class RunFacts:
         return next(map(self.ledger.write, rows[self.ledger.value[rows] == value].tolist()), None)
 
     def read_ns(self, key: str) -> int | None:
-        """Return when the survivor answered the final read of a key."""
+        """Return when the final primary answered the final read of a key."""
         read = self.ledger.last_reads({key}).get(key)
         return read.return_ns if read else None
 
@@ -227,7 +238,7 @@ def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
     return dict(zip(ledger.keys, rows, strict=False))
 
 
-def _survivors_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, Ints]]:
+def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, Ints]]:
     """Return the calls and the rows of the acknowledged writes that survived: by key, or all under None."""
     ledger = run.derived(_ledger)
     survived, found = ledger.acknowledged() & ledger.present, {}

@@ -18,9 +18,9 @@ import numpy as np
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_episodes
+from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.text import at
-from harness.api import CLIENTS, Cause, Effect, Elected, Episode, RecordedRun, Role
+from harness.api import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SHORTLY_NS = 1_000_000_000
@@ -28,12 +28,12 @@ SHORTLY_NS = 1_000_000_000
 
 
 class Takeover(Struct, frozen=True, kw_only=True):
-    """`successor` took over from `former` by `at_ns`. `doubt` says why this failover does not count."""
+    """`successor` took over from `former` by `at_ns`. `inconclusive_finding` says why this failover does not count."""
 
     former: str
     successor: str
     at_ns: int
-    doubt: str | None = None
+    inconclusive_finding: str | None = None
 
     def __str__(self) -> str:
         return f"{self.successor} had taken over from {self.former} by {at(self.at_ns)}"
@@ -53,36 +53,38 @@ class _Term(Struct, frozen=True, kw_only=True):
 
 def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
     """Return the failovers that led to the final state, oldest first."""
-    if run.survivor is None:
+    if run.final_primary is None:
         return ()
     facts = RunFacts(run)
     if run.reports:
         return _between(facts, _elected(facts))
-    if any(episode.has_effect(Effect.FAILED_OVER) for episode in run.episodes):
+    if any(injection.has_effect(Effect.FAILED_OVER) for injection in run.injections):
         return tuple(_behind_endpoints(facts))
     if any(sample.role is Role.PRIMARY for sample in run.statuses):
-        return _between(facts, _by_samples(run, run.survivor))
-    found = _between(facts, _by_status(run, run.survivor))
-    if any(each.doubt is None for each in found):
+        return _between(facts, _by_samples(run, run.final_primary))
+    found = _between(facts, _by_status(run, run.final_primary))
+    if any(each.inconclusive_finding is None for each in found):
         return found
-    return _between(facts, _by_replies(facts, run.survivor))
+    return _between(facts, _by_replies(facts, run.final_primary))
 
 
 def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
     """Yield the failovers that a fault proved behind an endpoint, where the node's name stays the same."""
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
-    for episode in facts.run.episodes:
+    for injection in facts.run.injections:
         if (
-            episode.has_effect(Effect.FAILED_OVER)
-            and episode.injection_proven
-            and episode.healing_ns is not None
+            injection.has_effect(Effect.FAILED_OVER)
+            and injection.injection_proven
+            and injection.healing_ns is not None
         ):
-            busy = (abs(returns_ns - episode.from_ns) <= SHORTLY_NS).any()
+            busy = (abs(returns_ns - injection.from_ns) <= SHORTLY_NS).any()
             yield Takeover(
-                former=f"the server behind {', '.join(episode.targets)}",
+                former=f"the server behind {', '.join(injection.targets)}",
                 successor="another server",
-                at_ns=episode.healing_ns,
-                doubt=None if busy else "no write was acknowledged around the start of the fault",
+                at_ns=injection.healing_ns,
+                inconclusive_finding=None
+                if busy
+                else "no write was acknowledged around the start of the fault",
             )
 
 
@@ -93,9 +95,16 @@ def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
         if former.node == term.node:
             continue
         if resumed is None:
-            doubt = _doubt(facts, former, term, until_ns)
-            found.append(Takeover(former=former.node, successor=term.node, at_ns=term.at_ns, doubt=doubt))
-            if doubt is not None and not term.followed:
+            inconclusive_finding = _doubt(facts, former, term, until_ns)
+            found.append(
+                Takeover(
+                    former=former.node,
+                    successor=term.node,
+                    at_ns=term.at_ns,
+                    inconclusive_finding=inconclusive_finding,
+                )
+            )
+            if inconclusive_finding is not None and not term.followed:
                 # It may have kept its data, so the failovers since its last term show nothing.
                 resumed = term.node
         elif former.node == resumed and facts.run.statuses:
@@ -106,20 +115,20 @@ def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
 
 def _elected(facts: RunFacts) -> Iterator[_Term]:
     """Yield the terms of the primaries whose entries make up the surviving history, by their elections."""
-    if facts.survivor_epoch is None:
+    if facts.final_primary_epoch is None:
         return
-    for epoch in reversed(facts.lineage.chain(facts.survivor_epoch)):
+    for epoch in reversed(facts.lineage.chain(facts.final_primary_epoch)):
         if election := facts.lineage.elections.get(epoch):
             yield _Term(node=election.node, at_ns=election.at_ns, election=election, followed=True)
 
 
-def _by_samples(run: RecordedRun, survivor: str) -> Iterator[_Term]:
+def _by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     """Yield a term whenever another node starts to claim the role of the primary.
 
     A deposed primary may go on claiming the role, or claim it again after a restart. Such a claim starts a term
     only if it has a newer epoch, or if the current primary has given up the role.
     """
-    *known, last = _by_status(run, survivor)
+    *known, last = _by_status(run, final_primary)
     claims = (StatusSample(at_ns=term.at_ns, node=term.node, role=Role.PRIMARY) for term in known)
     leader: StatusSample | None = None
     claiming: set[str] = set()
@@ -139,50 +148,50 @@ def _by_samples(run: RecordedRun, survivor: str) -> Iterator[_Term]:
             vacant_ns = leader.at_ns if sample.at_ns <= run.stopped_ns else sample.at_ns
             yield _Term(node=sample.node, at_ns=sample.at_ns, vacant_ns=vacant_ns, followed=followed)
         leader = sample
-    yield _Term(node=survivor, at_ns=last.at_ns, followed=survivor not in claiming)
+    yield _Term(node=final_primary, at_ns=last.at_ns, followed=final_primary not in claiming)
 
 
-def _by_status(run: RecordedRun, survivor: str) -> Iterator[_Term]:
+def _by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     """Yield the primaries according to the nodes' status: at the start, when clients stopped, and in the end."""
     for node, at_ns in ((run.first_primary, 0), (run.last_primary, run.stopped_ns)):
         if node is not None:
             yield _Term(node=node, at_ns=at_ns)
-    yield _last(run, survivor)
+    yield _last(run, final_primary)
 
 
-def _by_replies(facts: RunFacts, survivor: str) -> Iterator[_Term]:
-    """Yield a term whenever another node starts to acknowledge writes, and then the survivor's term."""
+def _by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
+    """Yield a term whenever another node starts to acknowledge writes, and then the final primary's term."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.node >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
     for row in rows[np.flatnonzero(np.diff(ledger.node[rows], prepend=-1))]:
         yield _Term(node=ledger.nodes[ledger.node[row]], at_ns=int(ledger.return_ns[row]))
-    yield _last(facts.run, survivor)
+    yield _last(facts.run, final_primary)
 
 
-def _last(run: RecordedRun, survivor: str) -> _Term:
-    """Return the survivor's term, which is only known from the last heal on."""
-    healed_ns = (episode.until_ns for episode in run.episodes if episode.until_ns is not None)
-    return _Term(node=survivor, at_ns=max((run.stopped_ns, *healed_ns)))
+def _last(run: RecordedRun, final_primary: str) -> _Term:
+    """Return the final primary's term, which is only known from the last heal on."""
+    healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
+    return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
 
 def _doubt(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | None:
     """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
-    episodes, former = facts.run.episodes, before.node
-    hits = [episode for episode in episodes if _took_away(episode, former, term, facts.tolerance_ns)]
+    injections, former = facts.run.injections, before.node
+    hits = [injection for injection in injections if _took_away(injection, former, term, facts.tolerance_ns)]
     # Only a fault that began in the former primary's term, and can stop writes, excuses a time without writes.
-    stopping = [each for each in episodes if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
+    stopping = [each for each in injections if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
     own = [each for each in stopping if former in each.targets]
-    if not hits and active_episodes(
+    if not hits and active_injections(
         facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns
     ):
         return f"{former} handed over to {term.node}, and had not failed"
     if not (hits or _unheard(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
         return f"nothing shows that {former} was away when {term.node} became the primary"
     hits = hits or own
-    struck_ns = max((episode.from_ns for episode in hits), default=term.at_ns)
-    acting = active_episodes(stopping, since_ns=struck_ns, until_ns=struck_ns)
-    first_ns = min((episode.from_ns for episode in acting), default=struck_ns)
+    struck_ns = max((injection.from_ns for injection in hits), default=term.at_ns)
+    acting = active_injections(stopping, since_ns=struck_ns, until_ns=struck_ns)
+    first_ns = min((injection.from_ns for injection in acting), default=struck_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= struck_ns)).any():
         return f"nothing had been acknowledged in the last {SHORTLY_NS / 1e9:g} s before the fault"
@@ -191,41 +200,41 @@ def _doubt(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | 
     return None
 
 
-def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Episode]) -> bool:
+def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Injection]) -> bool:
     """Return whether the healed former primary could not resume: it was blank, or an operator had to step in."""
     promoted = run.rescue is not None and term.node in run.rescue.targets
     ousted = any(each.injection_proven and (promoted or each.has_effect(Effect.DISK_LOST)) for each in faults)
     return ousted and term.at_ns >= run.stopped_ns
 
 
-def _may_stop(episode: Episode) -> bool:
+def _may_stop(injection: Injection) -> bool:
     """Return whether a fault may keep a primary from acknowledging writes."""
     harmless = {Effect.SLOWED, Effect.CLOCK_CHANGED, Effect.FLUSHES_LIED}
-    return not episode.idle and (episode.effects is None or not harmless.issuperset(episode.effects))
+    return not injection.idle and (injection.effects is None or not harmless.issuperset(injection.effects))
 
 
-def _took_away(episode: Episode, former: str, term: _Term, tolerance_ns: int) -> bool:
-    """Return whether an episode kept the former primary down or cut off as its role ended."""
+def _took_away(injection: Injection, former: str, term: _Term, tolerance_ns: int) -> bool:
+    """Return whether an injection kept the former primary down or cut off as its role ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
-    if term.vacant_ns is not None and episode.has_effect(Effect.NETWORK_CUT):
+    if term.vacant_ns is not None and injection.has_effect(Effect.NETWORK_CUT):
         since_ns -= SHORTLY_NS  # a primary that is cut off claims its role until it hears of the election
-    healing_ns = FOREVER if episode.healing_ns is None else episode.healing_ns
+    healing_ns = FOREVER if injection.healing_ns is None else injection.healing_ns
     if (
-        episode.from_ns - tolerance_ns > term.at_ns
+        injection.from_ns - tolerance_ns > term.at_ns
         or healing_ns + tolerance_ns < since_ns
-        or not episode.injection_proven
+        or not injection.injection_proven
     ):
         return False
-    if episode.has_effect(Effect.KILLED, Effect.PAUSED):
-        return former in episode.targets
+    if injection.has_effect(Effect.KILLED, Effect.PAUSED):
+        return former in injection.targets
     if term.election is None and term.vacant_ns is None:
         return False  # replies don't show who leads, because both sides of a cut may answer
     if term.election is not None and former in term.election.heard:
         return False
-    if links := [set(link) for proof in episode.injected for link in proof.cut]:
+    if links := [set(link) for evidence in injection.injected for link in evidence.cut]:
         deserted = {former, CLIENTS} in links and {term.node, CLIENTS} not in links
         return deserted or {former, term.node} in links
-    return former in episode.targets and episode.has_effect(Effect.NETWORK_CUT, Effect.PARTLY_KILLED)
+    return former in injection.targets and injection.has_effect(Effect.NETWORK_CUT, Effect.PARTLY_KILLED)
 
 
 def _unheard(election: Elected | None, node: str) -> bool:
@@ -239,7 +248,7 @@ def _acknowledged(facts: RunFacts, former: str, term: _Term, until_ns: int) -> b
     Many systems answer through any node, so only the answers of the former primary are left out.
     """
     ledger, run = facts.ledger, facts.run
-    if run.recovered and run.survivor == term.node and until_ns == FOREVER:
+    if run.recovered and run.final_primary == term.node and until_ns == FOREVER:
         return True
     stale = ledger.node == (ledger.nodes.index(former) if former in ledger.nodes else len(ledger.nodes))
     within = (ledger.return_ns >= term.at_ns) & (ledger.return_ns <= until_ns)

@@ -1,6 +1,6 @@
 """What the faults of a run did to copies: wiped, damaged and lying disks, power cuts, and stopped nodes.
 
-An episode struck at some moment between `from_ns` and `injected_ns`. It may have destroyed any copy that was
+An injection struck at some moment between `from_ns` and `injected_ns`. It may have destroyed any copy that was
 reported before `injected_ns`, and the copy may be missing from `from_ns` on. Both ends are kept, because every
 doubt must count in favour of the system.
 """
@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from harness.api import Effect, Episode, RecordedRun, Role
+from harness.api import Effect, Injection, RecordedRun, Role
 from harness.api.injection import DAMAGE, UNSOUND_DISK
 
 FOREVER = (1 << 62) - 1
@@ -29,12 +29,12 @@ class Destruction(Struct, frozen=True, kw_only=True):
     from_ns: int
     until_ns: int
     disk: bool
-    episode: int
+    injection: int
     damage: bool
     power: bool
 
 
-def destructions(episodes: Sequence[Episode], *, kills: bool = False) -> tuple[Destruction, ...]:
+def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tuple[Destruction, ...]:
     """Return the disk losses, disk damages and power cuts, by time. With `kills`, a kill destroys memory, too.
 
     An injection that failed half-way counts as having destroyed its target at any time until its heal. Such a run
@@ -42,38 +42,38 @@ def destructions(episodes: Sequence[Episode], *, kills: bool = False) -> tuple[D
     """
     found = [
         destruction
-        for episode in episodes
-        for node in episode.targets
-        if (destruction := _destruction(episode, node, episodes, kills=kills)) is not None
+        for injection in injections
+        for node in injection.targets
+        if (destruction := _destruction(injection, node, injections, kills=kills)) is not None
     ]
     return tuple(sorted(found, key=lambda destruction: (destruction.until_ns, destruction.node)))
 
 
 def _destruction(
-    episode: Episode, node: str, episodes: Sequence[Episode], *, kills: bool
+    injection: Injection, node: str, injections: Sequence[Injection], *, kills: bool
 ) -> Destruction | None:
-    """Return what an episode destroyed on a node. A lie does no harm unless the power was cut meanwhile."""
-    damage = episode.has_effect(*DAMAGE) or (
-        episode.has_effect(Effect.FLUSHES_LIED) and _cut_during(episode, node, episodes)
+    """Return what an injection destroyed on a node. A lie does no harm unless the power was cut meanwhile."""
+    damage = injection.has_effect(*DAMAGE) or (
+        injection.has_effect(Effect.FLUSHES_LIED) and _cut_during(injection, node, injections)
     )
-    killed = kills and episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
-    killed = killed and not episode.has_effect(Effect.SHUT_DOWN)
-    if not (damage or killed or episode.has_effect(Effect.DISK_LOST, Effect.MEMORY_LOST)):
+    killed = kills and injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
+    killed = killed and not injection.has_effect(Effect.SHUT_DOWN)
+    if not (damage or killed or injection.has_effect(Effect.DISK_LOST, Effect.MEMORY_LOST)):
         return None
-    ends_ns = () if damage else (episode.injected_ns, episode.healing_ns)
+    ends_ns = () if damage else (injection.injected_ns, injection.healing_ns)
     return Destruction(
         node=node,
-        from_ns=episode.from_ns,
-        until_ns=_first(*ends_ns, episode.until_ns),
-        disk=damage or episode.has_effect(Effect.DISK_LOST),
-        episode=episode.id,
+        from_ns=injection.from_ns,
+        until_ns=_first(*ends_ns, injection.until_ns),
+        disk=damage or injection.has_effect(Effect.DISK_LOST),
+        injection=injection.id,
         damage=damage,
-        power=episode.has_effect(Effect.MEMORY_LOST),
+        power=injection.has_effect(Effect.MEMORY_LOST),
     )
 
 
-def _cut_during(lie: Episode, node: str, episodes: Sequence[Episode]) -> bool:
-    active = active_episodes(episodes, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
+def _cut_during(lie: Injection, node: str, injections: Sequence[Injection]) -> bool:
+    active = active_injections(injections, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
     return any(each.has_effect(Effect.MEMORY_LOST) and node in each.targets for each in active)
 
 
@@ -85,13 +85,13 @@ class LyingDisk(Struct, frozen=True, kw_only=True):
     until_ns: int
 
 
-def lying_disks(episodes: Iterable[Episode]) -> tuple[LyingDisk, ...]:
+def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
     """Return when each disk lied. A lie ends with its fault."""
     return tuple(
-        LyingDisk(node=node, from_ns=episode.from_ns, until_ns=_first(episode.until_ns))
-        for episode in episodes
-        if episode.has_effect(Effect.FLUSHES_LIED)
-        for node in episode.targets
+        LyingDisk(node=node, from_ns=injection.from_ns, until_ns=_first(injection.until_ns))
+        for injection in injections
+        if injection.has_effect(Effect.FLUSHES_LIED)
+        for node in injection.targets
     )
 
 
@@ -105,8 +105,8 @@ def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
     # A server leaves before it aborts.
-    leaving = [(each.at_ns - _NOTICED_NS, each.at_ns) for each in run.deaths]
-    for each in run.episodes:
+    leaving = [(each.at_ns - _NOTICED_NS, each.at_ns) for each in run.unexpected_exits]
+    for each in run.injections:
         if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
             leaving.append((each.from_ns, _first(each.injected_ns)))
         elif each.has_effect(Effect.DISK_FAILED):
@@ -117,54 +117,62 @@ def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
     ]
 
 
-def proved_during(episode: Episode) -> tuple[int, int] | None:
+def proved_during(injection: Injection) -> tuple[int, int] | None:
     """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
-    if not episode.injection_proven or episode.struck_ns is None:
+    if not injection.injection_proven or injection.struck_ns is None:
         return None
-    return episode.struck_ns, _first(episode.healing_ns)
+    return injection.struck_ns, _first(injection.healing_ns)
 
 
-def perhaps_down(episodes: Iterable[Episode], at_ns: int) -> frozenset[str]:
+def perhaps_down(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
     """Return the nodes that a fault may have kept from answering at a time."""
     return frozenset(
         node
-        for episode in active_episodes(episodes, since_ns=at_ns, until_ns=at_ns)
-        if episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED)
-        for node in episode.targets
+        for injection in active_injections(injections, since_ns=at_ns, until_ns=at_ns)
+        if injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED)
+        for node in injection.targets
     )
 
 
 def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
     """Return the nodes that may have lost data in an interval: a process ended, or a disk failed."""
-    found = {death.node for death in run.deaths if since_ns <= death.at_ns <= until_ns}
-    for episode in active_episodes(run.episodes, since_ns=since_ns, until_ns=until_ns):
-        sudden = episode.has_effect(Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST)
-        lasting = episode.has_effect(Effect.DISK_FAILED, *UNSOUND_DISK)
-        if lasting or (sudden and _first(episode.injected_ns) >= since_ns):
-            found.update(episode.targets)
+    found = {
+        unexpected_exit.node
+        for unexpected_exit in run.unexpected_exits
+        if since_ns <= unexpected_exit.at_ns <= until_ns
+    }
+    for injection in active_injections(run.injections, since_ns=since_ns, until_ns=until_ns):
+        sudden = injection.has_effect(
+            Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST
+        )
+        lasting = injection.has_effect(Effect.DISK_FAILED, *UNSOUND_DISK)
+        if lasting or (sudden and _first(injection.injected_ns) >= since_ns):
+            found.update(injection.targets)
     return frozenset(found)
 
 
-def active_episodes(episodes: Iterable[Episode], *, since_ns: int, until_ns: int = FOREVER) -> list[Episode]:
-    """Return the episodes that were active during the interval. Any of them may have caused a failover."""
-    return [each for each in episodes if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
+def active_injections(
+    injections: Iterable[Injection], *, since_ns: int, until_ns: int = FOREVER
+) -> list[Injection]:
+    """Return the injections that were active during the interval. Any of them may have caused a failover."""
+    return [each for each in injections if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
 
 
 def suspects(
-    episodes: Sequence[Episode], *, node: str | None, since_ns: int, until_ns: int
-) -> tuple[Episode, ...]:
-    """Return the episodes that may have caused the loss of a write that `node` acknowledged.
+    injections: Sequence[Injection], *, node: str | None, since_ns: int, until_ns: int
+) -> tuple[Injection, ...]:
+    """Return the injections that may have caused the loss of a write that `node` acknowledged.
 
-    The write was called at `since_ns`, and the next primary was elected at `until_ns`. The result is the episodes
-    that hit the node in between, latest first. If none did, it is the latest episode on any node.
+    The write was called at `since_ns`, and the next primary was elected at `until_ns`. The result is the
+    injections that hit the node in between, latest first. If none did, it is the latest injection on any node.
     """
     acted = [
         each
-        for each in active_episodes(episodes, since_ns=since_ns, until_ns=until_ns)
+        for each in active_injections(injections, since_ns=since_ns, until_ns=until_ns)
         if not each.idle and not each.has_effect(Effect.PINNED)
     ]
-    acted.sort(key=lambda episode: episode.from_ns, reverse=True)
-    hit = tuple(episode for episode in acted if node in episode.targets)
+    acted.sort(key=lambda injection: injection.from_ns, reverse=True)
+    hit = tuple(injection for injection in acted if node in injection.targets)
     return hit or tuple(acted[:1])
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.text import NO_RECOVERY, names
-from harness.api import CheckResult, Finding, Operation, Outcome, RecordedRun, doubt
+from harness.api import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
 from harness.history.history import FAIL, OK
 
 _MODEL_NAMES: Mapping[str, str] = {
@@ -109,7 +109,7 @@ def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
     """Yield an inconclusive finding for the first acknowledged transaction whose reply lacks its answers."""
     for each in run.history.called("txn"):
         if each.outcome is Outcome.OK and answers_of(each) is None:
-            yield doubt(
+            yield inconclusive_finding(
                 f"operation {each.id}, a transaction, was acknowledged with {each.value!r:.200}; "
                 f"expected: its {len(each.args[0])} parts, each [what, key, answer]"
             )

@@ -1,4 +1,4 @@
-"""The writes of a run as columns, compared with the survivor's final state.
+"""The writes of a run as columns, compared with the final primary's final state.
 
 Durability is judged per element: who wrote it, what was the outcome, and is it in the final state? One pass over
 the history answers this for all elements. The ledger keeps about 80 bytes per element plus the final reads, so a
@@ -81,7 +81,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
     unwritten: tuple[Element, ...]
     """Elements of the final state that no client wrote."""
     gone: Mapping[str, str]
-    """The survivor's error message for each key that no longer exists."""
+    """The final primary's error message for each key that no longer exists."""
     lists: frozenset[str]
     """The keys that clients appended to. Their order matters."""
 
@@ -104,7 +104,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
         return self.acknowledged() & self.covered & ~self.present
 
     def last_reads(self, keys: set[str]) -> dict[str, Operation]:
-        """Return the final read that counts for each key: the last one that the survivor answered."""
+        """Return the final read that counts for each key: the last one that the final primary answered."""
         return {key: read for read in self.final_reads for key in keys.intersection(read.args[0])}
 
     def offset_ranges(self, mask: Mask) -> dict[int, tuple[int, int]]:
@@ -139,7 +139,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
 def read_ledger(run: RecordedRun) -> Ledger:
     """Build the ledger in one pass over the history. Values must fit into 64 bits."""
     keys, nodes, lists, reads = dict[str, int](), dict[str, int](), set[str](), list[Operation]()
-    cells = array("q")
+    numbers = array("q")
     for op in run.history:
         if elements := run.workload.writes(op):
             lists.update(appended_keys(op))
@@ -147,11 +147,13 @@ def read_ledger(run: RecordedRun) -> Ledger:
             reply = (op.return_ns, _CODES[op.outcome], op.epoch, op.offset, node, op.degraded)
             shared = [op.id, op.process, op.call_ns, *[-1 if field is None else field for field in reply]]
             for key, value in elements:
-                cells.fromlist([keys.setdefault(key, len(keys)), value, *shared])
-        elif is_final_read(op, node=run.survivor, stopped_ns=run.stopped_ns):
+                numbers.fromlist([keys.setdefault(key, len(keys)), value, *shared])
+        elif is_final_read(op, node=run.final_primary, stopped_ns=run.stopped_ns):
             reads.append(op)
-    columns = {name: np.asarray(cells)[index :: len(_COLUMNS)].copy() for index, name in enumerate(_COLUMNS)}
-    del cells
+    columns = {
+        name: np.asarray(numbers)[index :: len(_COLUMNS)].copy() for index, name in enumerate(_COLUMNS)
+    }
+    del numbers
     final = {key: tuple(values) for read in reads for key, values in _shown(run, read).items()}
     present, unwritten = _compare(keys, columns["key"], columns["value"], final)
     return Ledger(

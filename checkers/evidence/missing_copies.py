@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_episodes
+from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, fault_step, listed
-from harness.api import Degraded, Diagnosis, Effect, Medium, Restored, SteppedDown, StoryStep, decisive
+from harness.api import Degraded, Diagnosis, Effect, ExplanationStep, Medium, Restored, SteppedDown, decisive
 from harness.api.checker import in_order
 from harness.text import share_of
 
@@ -26,7 +26,7 @@ def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosi
     """
     if not copies.short.any():
         return
-    row, covered, by_kind = _example(facts, copies.short), dict[str, Mask](), dict[str, StoryStep]()
+    row, covered, by_kind = _example(facts, copies.short), dict[str, Mask](), dict[str, ExplanationStep]()
     for step, rows in _situations(facts, copies) if facts.run.reports else ():
         covered[step.kind] = rows | covered.get(step.kind, rows)
         if rows[row]:
@@ -53,29 +53,31 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
     return sorted(each for each in stored if each[0] > write.end_ns)
 
 
-def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[StoryStep, Mask]]:
+def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
     """Yield the start of each special situation, with the rows that were acknowledged in it."""
     ledger = facts.ledger
-    for episode in facts.run.episodes:
-        if episode.has_effect(Effect.DISK_FAILED):
-            lacking = [not each.perhaps_disk.issuperset(episode.targets) for each in copies.patterns]
-            step = StoryStep(
-                episode.from_ns, f"the disk of {listed(episode.targets)} begins to report errors", DISK_ERROR
+    for injection in facts.run.injections:
+        if injection.has_effect(Effect.DISK_FAILED):
+            lacking = [not each.perhaps_disk.issuperset(injection.targets) for each in copies.patterns]
+            step = ExplanationStep(
+                injection.from_ns,
+                f"the disk of {listed(injection.targets)} begins to report errors",
+                DISK_ERROR,
             )
-            yield step, _where(copies, lacking) & (ledger.return_ns >= episode.from_ns)
+            yield step, _where(copies, lacking) & (ledger.return_ns >= injection.from_ns)
     changes = [each for each in facts.run.events if isinstance(each, SteppedDown | Degraded | Restored)]
     for place, event in enumerate(changes):
         since = (ledger.epoch == event.epoch) & (ledger.return_ns >= event.at_ns - facts.tolerance_ns)
         if isinstance(event, SteppedDown):
-            yield StoryStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
+            yield ExplanationStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
         elif isinstance(event, Degraded):
             end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
             rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} goes on with fewer copies"
             if facts.contract.copies.degrades:
-                yield StoryStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
+                yield ExplanationStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
                 text += ", against its settings"
-                yield StoryStep(event.at_ns, text, "degraded-but-not-allowed"), rows
+                yield ExplanationStep(event.at_ns, text, "degraded-but-not-allowed"), rows
 
 
 def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
@@ -95,11 +97,11 @@ def _example(facts: RunFacts, mask: Mask) -> int:
     return int((full if full.any() else mask).argmax())
 
 
-def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep | None) -> Diagnosis:
+def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: ExplanationStep | None) -> Diagnosis:
     ledger, contract = facts.ledger, facts.contract
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
-    promise = "on the primary and on every node in sync" if holders.demand else contract.promise
+    guarantee = "on the primary and on every node in sync" if holders.demand else contract.guarantee
     if stalled := _is_shown_by_stall(facts, holders):
         kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
         state = f"while no flush could finish on {listed(holders.unflushed)}"
@@ -120,36 +122,36 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: StoryStep
         kind, state = "replica-copy-missing", f"when only {listed(holders.memory)} had it"
     what = f"{write.element}{' as degraded' * write.degraded} {state}"
     late = [
-        StoryStep(at_ns, f"{node} flushes the write")
+        ExplanationStep(at_ns, f"{node} flushes the write")
         for at_ns, node, medium in late_copies(facts, write, holders)
         if medium is Medium.DISK
     ]
-    acted = (each for each in facts.run.episodes if each.injection_proven)
-    faults = active_episodes(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
+    acted = (each for each in facts.run.injections if each.injection_proven)
+    faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
     # A situation that a fault began replaces the step of that fault.
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
     diagnosis = Diagnosis(
         clause="degraded-ack" if holders.demand and not situation else "ack",
-        title=f"{count} had fewer copies than {contract.mode} promises",
-        sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} promises that "
-        f"the write is {promise}.",
+        title=f"{count} had fewer copies than {contract.mode} guarantees",
+        sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} guarantees that "
+        f"the write is {guarantee}.",
         steps=in_order(
             (
                 *context,
                 *filter(None, [situation]),
-                StoryStep(write.call_ns, f"a client writes {write.element}"),
+                ExplanationStep(write.call_ns, f"a client writes {write.element}"),
                 decisive(write.end_ns, f"{primary} acknowledges {what}", "" if situation else kind),
                 *late[:2],
             )
         ),
-        episodes=tuple(each.id for each in faults),
+        injections=tuple(each.id for each in faults),
         operations=[write.id, *ledger.id[mask].tolist()],
     )
     if facts.run.reports or stalled:
         return diagnosis
-    # The story of a loss is more complete: it also has the writes from before the cut was proved.
+    # The explanation of a loss is more complete: it also has the writes from before the cut was proved.
     had = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,

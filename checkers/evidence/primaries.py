@@ -152,16 +152,16 @@ def _sampled(run: RecordedRun) -> Iterator[Term]:
 
 
 def _promotions(facts: RunFacts) -> Iterator[Promotion]:
-    """Yield the promotions. A promotion ends when it is shown, however long its episode lasts."""
-    for episode in facts.promotions:
-        until_ns = episode.injected_ns if episode.injection_proven else None
-        for node in episode.targets:
+    """Yield the promotions. A promotion ends when it is shown, however long its injection lasts."""
+    for injection in facts.promotions:
+        until_ns = injection.injected_ns if injection.injection_proven else None
+        for node in injection.targets:
             yield Promotion(
                 node=node,
-                from_ns=episode.from_ns,
+                from_ns=injection.from_ns,
                 until_ns=FOREVER if until_ns is None else until_ns,
-                shown=episode.injection_proven,
-                compared=facts.asked(episode),
+                shown=injection.injection_proven,
+                compared=facts.asked(injection),
             )
     for election in facts.lineage.elections.values():
         if election.cause is Cause.OPERATOR and facts.promotion_of(election) is None:

@@ -21,18 +21,18 @@ from checkers.evidence.text import (
     becomes_primary,
     last_fault,
     seconds,
-    with_story,
+    with_explanation,
 )
 from harness.api import (
     CheckResult,
     Diagnosis,
+    ExplanationStep,
     Operation,
     Permit,
     RecordedRun,
-    StoryStep,
     decisive,
-    not_judged,
-    undecided,
+    inconclusive_result,
+    not_applicable,
 )
 from harness.history.history import FAIL, OK
 from harness.text import plural
@@ -122,12 +122,12 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
 def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
     """Return the result of a checker of reads if the run has no final state, and None otherwise."""
     if run.left_down:
-        return not_judged(checker, NO_RECOVERY)
-    return undecided(checker, NO_FINAL_STATE) if run.survivor is None else None
+        return not_applicable(checker, NO_RECOVERY)
+    return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
 
 
 def describe_miss(read: Operation, write: SurvivingWrite, *, role: str) -> tuple[str, ...]:
-    """Return the story of a read that missed a write. `role` says in which role the node answered."""
+    """Return the explanation of a read that missed a write. `role` says in which role the node answered."""
     age = seconds(read.call_ns - write.return_ns)
     return (
         f"{at(write.return_ns)}: {write} was acknowledged",
@@ -153,14 +153,14 @@ def miss_diagnosis(
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
     ids = list(dict.fromkeys(each.id for each, _ in misses))
-    faults = last_fault(run.episodes, [read.node, write.node], answered_ns)
+    faults = last_fault(run.injections, [read.node, write.node], answered_ns)
     elections = [each for each in RunFacts(run).lineage.elections.values() if each.at_ns <= answered_ns][1:]
     early = ("copies",) if all(each.node == missed.node for each, missed in misses) else ()
     acknowledger, since = write.node or "the system", ""
-    written = StoryStep(write.call_ns, f"a client writes {write}")
+    written = ExplanationStep(write.call_ns, f"a client writes {write}")
     if write.return_ns <= read.call_ns:
         since = f", which {acknowledger} had acknowledged {seconds(read.call_ns - write.return_ns)} earlier"
-        written = StoryStep(write.return_ns, f"{acknowledger} acknowledges {write}")
+        written = ExplanationStep(write.return_ns, f"{acknowledger} acknowledges {write}")
     diagnosis = Diagnosis(
         clause=clause,
         title=f"{plural(len(ids), 'read')} {what}",
@@ -169,7 +169,7 @@ def miss_diagnosis(
         follows=("convergence", "durability/list-order", "durability/atomicity", "recency", *early),
         through=[(each.id, missed.id) for each, missed in misses],
     )
-    elected = (StoryStep(each.at_ns, becomes_primary(each)) for each in elections[-1:])
-    asked = StoryStep(read.call_ns, f"a client reads {write.key}")
+    elected = (ExplanationStep(each.at_ns, becomes_primary(each)) for each in elections[-1:])
+    asked = ExplanationStep(read.call_ns, f"a client reads {write.key}")
     answer = decisive(answered_ns, f"{node} answers {role} without the write", kind)
-    return with_story(diagnosis, *faults, *elected, written, asked, answer)
+    return with_explanation(diagnosis, *faults, *elected, written, asked, answer)

@@ -1,6 +1,6 @@
 """Formats times, nodes and offsets for findings.
 
-Words the steps that the short stories of several checkers share.
+Words the steps that the short explanations of several checkers share.
 """
 
 import textwrap
@@ -10,7 +10,17 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from harness.api import Cause, Diagnosis, Effect, Elected, Episode, Finding, Outcome, StoryStep, Verdict
+from harness.api import (
+    Cause,
+    Diagnosis,
+    Effect,
+    Elected,
+    ExplanationStep,
+    Finding,
+    Injection,
+    Outcome,
+    Verdict,
+)
 from harness.api.checker import in_order
 
 if TYPE_CHECKING:  # These load numpy, which reading a scenario must not do.
@@ -54,7 +64,7 @@ def runs(entries: Iterable[tuple[int | None, int | None]]) -> str:
 
 
 def rest(verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | None]]) -> Finding:
-    """Return one finding for all the writes that get no story of their own."""
+    """Return one finding for all the writes that get no explanation of their own."""
     offsets = runs(entries)
     title = f"{len(entries)} more: {what}"
     return Finding(verdict=verdict, title=title, lines=(f"offsets of {offsets}",) if offsets else ())
@@ -103,48 +113,48 @@ LINKS = 3
 """A step lists at most this many groups of blocked links."""
 
 
-def with_story(diagnosis: Diagnosis, *story: Episode | StoryStep) -> Diagnosis:
-    """Return a diagnosis with the episodes and the steps of a story. The steps get sorted by time."""
-    steps = (fault_step(each) if isinstance(each, Episode) else each for each in story)
-    episodes = tuple(each.id for each in story if isinstance(each, Episode))
-    return replace(diagnosis, steps=in_order(steps), episodes=episodes)
+def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
+    """Return a diagnosis with the injections and the steps of an explanation. The steps get sorted by time."""
+    steps = (fault_step(each) if isinstance(each, Injection) else each for each in explanation)
+    injections = tuple(each.id for each in explanation if isinstance(each, Injection))
+    return replace(diagnosis, steps=in_order(steps), injections=injections)
 
 
-def fault_step(episode: Episode) -> StoryStep:
+def fault_step(injection: Injection) -> ExplanationStep:
     """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
-    said = dict.fromkeys(proof.remark for proof in episode.injected)
-    remarks = ", ".join(filter(None, (*said, episode.detail)))
+    said = dict.fromkeys(evidence.remark for evidence in injection.injected)
+    remarks = ", ".join(filter(None, (*said, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
-    if not episode.injection_proven:
-        seen = "has no effect" if episode.idle else "is tried, but no evidence shows that it acted"
-        return StoryStep(episode.from_ns, f"{fault_name(episode)}{detail} {seen}")
-    if what := _blocked(episode) or _struck(episode):
-        text = what + f": {episode.fault}" * (not episode.has_effect(*_PLAIN)) + detail
+    if not injection.injection_proven:
+        seen = "has no effect" if injection.idle else "is tried, but no evidence shows that it acted"
+        return ExplanationStep(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
+    if what := _blocked(injection) or _struck(injection):
+        text = what + f": {injection.fault}" * (not injection.has_effect(*_PLAIN)) + detail
     else:
-        text = f"{fault_name(episode)} begins{detail}"
-    if detail and episode.has_effect(Effect.KILLED) and episode.injected_ns is not None:
-        text += f", by {at(episode.injected_ns)}"  # a crash at a step waits for that step
-    return StoryStep(episode.from_ns, text)
+        text = f"{fault_name(injection)} begins{detail}"
+    if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
+        text += f", by {at(injection.injected_ns)}"  # a crash at a step waits for that step
+    return ExplanationStep(injection.from_ns, text)
 
 
-def _struck(episode: Episode) -> str:
+def _struck(injection: Injection) -> str:
     """Say what a fault did to its targets, or return "" if its effects have no words."""
     for effects, texts in _EFFECTS.items():
-        if episode.targets and all(map(episode.has_effect, effects)):
-            return texts[len(episode.targets) > 1].format(listed(episode.targets))
+        if injection.targets and all(map(injection.has_effect, effects)):
+            return texts[len(injection.targets) > 1].format(listed(injection.targets))
     return ""
 
 
-def _blocked(episode: Episode) -> str:
+def _blocked(injection: Injection) -> str:
     """Say which links the evidence shows as blocked, or return "".
 
     The targets don't tell. The target of a bridge, for instance, keeps all its links.
     """
-    left = {link for proof in episode.injected for link in proof.cut}
+    left = {link for evidence in injection.injected for link in evidence.cut}
     parts = []
     while left:
         ends = Counter(end for link in sorted(left) for end in link)
-        node = max(ends, key=lambda end: (ends[end], end in episode.targets))
+        node = max(ends, key=lambda end: (ends[end], end in injection.targets))
         out, into = {b for a, b in left if a == node}, {a for a, b in left if b == node}
         for text, others in (
             ("between {node} and {others}", out & into),
@@ -158,20 +168,22 @@ def _blocked(episode: Episode) -> str:
     return f"the network blocks traffic {'; '.join(parts[:LINKS] + more)}" if parts else ""
 
 
-def fault_name(episode: Episode) -> str:
+def fault_name(injection: Injection) -> str:
     """Name a fault within a sentence."""
-    if episode.has_effect(Effect.SWITCHED_OVER):
-        return f"the switchover to {listed(episode.targets)}"
-    if episode.has_effect(Effect.SHUT_DOWN):
-        return f"the clean shutdown of {listed(episode.targets)}"
-    return f"the fault '{episode.fault}'" + (f" on {listed(episode.targets)}" if episode.targets else "")
+    if injection.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {listed(injection.targets)}"
+    if injection.has_effect(Effect.SHUT_DOWN):
+        return f"the clean shutdown of {listed(injection.targets)}"
+    return f"the fault '{injection.fault}'" + (
+        f" on {listed(injection.targets)}" if injection.targets else ""
+    )
 
 
-def last_fault(episodes: Iterable[Episode], nodes: Collection[str | None], by_ns: int) -> list[Episode]:
+def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], by_ns: int) -> list[Injection]:
     """Return the last fault that had struck one of the nodes by a time, as a list that may be empty."""
     struck = [
         each
-        for each in episodes
+        for each in injections
         if each.injection_proven and each.from_ns <= by_ns and any(n in nodes for n in each.targets)
     ]
     return sorted(struck, key=lambda each: each.from_ns)[-1:]
@@ -184,7 +196,7 @@ def becomes_primary(election: Elected) -> str:
     return f"{election.node} becomes primary" + " by an operator's order" * (election.cause is Cause.OPERATOR)
 
 
-def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[StoryStep, StoryStep]:
+def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:
     """Return the call of a write, and what its client learned."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
@@ -193,4 +205,6 @@ def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[StoryStep, Story
         Outcome.FAIL: f"the client reports that the write failed{error}",
         Outcome.INFO: f"the client does not learn the outcome{error}",
     }[operation.outcome]
-    return StoryStep(write.call_ns, f"a client writes {write.element}"), StoryStep(write.end_ns, outcome)
+    return ExplanationStep(write.call_ns, f"a client writes {write.element}"), ExplanationStep(
+        write.end_ns, outcome
+    )

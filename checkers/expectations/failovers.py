@@ -71,11 +71,11 @@ def _came_back(facts: RunFacts, election: Elected) -> str | None:
     """Return the former primary, if it was paused or cut off at an election and came back later."""
     older = [past for epoch, past in facts.lineage.elections.items() if epoch < election.epoch]
     former = max(older, key=lambda past: past.epoch).node
-    for episode in facts.run.episodes:
-        if not episode.has_effect(*_CAME_BACK) or episode.until_ns is None:
+    for injection in facts.run.injections:
+        if not injection.has_effect(*_CAME_BACK) or injection.until_ns is None:
             continue
-        hit = former in episode.targets or episode.has_effect(Effect.NETWORK_CUT)
-        surely_ns = episode.from_ns + facts.tolerance_ns, episode.until_ns - facts.tolerance_ns
+        hit = former in injection.targets or injection.has_effect(Effect.NETWORK_CUT)
+        surely_ns = injection.from_ns + facts.tolerance_ns, injection.until_ns - facts.tolerance_ns
         if hit and surely_ns[0] < election.at_ns < surely_ns[1]:
             return former
     return None
@@ -119,10 +119,10 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
     return replace(
         run,
         history=history.until(cut_ns),
-        episodes=[each for each in run.episodes if (each.healing_ns or each.from_ns) < cut_ns],
+        injections=[each for each in run.injections if (each.healing_ns or each.from_ns) < cut_ns],
         events=[each for each in run.events if each.at_ns < cut_ns],
         statuses=[each for each in run.statuses if each.at_ns < cut_ns],
-        survivor=run.last_primary,
+        final_primary=run.last_primary,
         last_primary=None,
         stopped_ns=max((op.call_ns for op in history if op.process >= 0), default=0),
         final_cut_ns=0,
@@ -131,10 +131,10 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
 
 def _failover_shown(run: RecordedRun) -> Answer:
     seen = failovers(run)
-    if counted := [each for each in seen if each.doubt is None]:
+    if counted := [each for each in seen if each.inconclusive_finding is None]:
         return met(str(counted[-1]), failovers=len(counted))
     if seen:
-        return not_shown(f"{seen[-1]}, but {seen[-1].doubt}")
+        return not_shown(f"{seen[-1]}, but {seen[-1].inconclusive_finding}")
     if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
     return not_shown(

@@ -5,7 +5,7 @@ Unlike `checkers.expectations.failovers`, this module does not load numpy, so th
 
 from collections.abc import Iterator
 
-from checkers.evidence.fault_effects import active_episodes
+from checkers.evidence.fault_effects import active_injections
 from checkers.evidence.positions import Position, position_at
 from checkers.evidence.text import at
 from harness.api import (
@@ -23,7 +23,7 @@ from harness.api import (
 def refused(run: RecordedRun) -> Answer:
     """Check that a node declined to become primary during a fault."""
     for event in (each for each in run.events if isinstance(each, Waiting)):
-        if active_episodes(run.episodes, since_ns=event.at_ns, until_ns=event.at_ns):
+        if active_injections(run.injections, since_ns=event.at_ns, until_ns=event.at_ns):
             return met(f"{event.node} did not become primary: {event.reason}", f"at {at(event.at_ns)}")
     return not_shown("no node reported that it waits before it may become primary")
 
@@ -59,7 +59,7 @@ def unflushed(run: RecordedRun) -> Answer:
 
 def _crashes(run: RecordedRun, effect: Effect) -> Iterator[tuple[str, int, Position]]:
     """Yield each node that a fault with this effect struck, with the time and the node's position."""
-    for episode in run.episodes:
-        if episode.has_effect(effect) and episode.injected_ns is not None:
-            for node in episode.targets:
-                yield node, episode.from_ns, position_at(run, node, episode.injected_ns)
+    for injection in run.injections:
+        if injection.has_effect(effect) and injection.injected_ns is not None:
+            for node in injection.targets:
+                yield node, injection.from_ns, position_at(run, node, injection.injected_ns)

@@ -1,7 +1,7 @@
 """The built-in expectations, and the readers of their values. docs/reference/scenarios.md describes each.
 
 A scenario exists to show something. If that does not happen, the run is inconclusive: for example, when a scenario
-provokes a loss and no write is lost. If a promise is broken, the run fails.
+provokes a loss and no write is lost. If a guarantee is broken, the run fails.
 
 Reading a scenario imports this module, so the import must not load numpy (see `harness.history.history`).
 """
@@ -60,13 +60,13 @@ def _read(kind: type[Value], name: str, given: Mapping[str, Any]) -> Value:
         raise SettingError(f"{name}.{error.field}", str(error), error.allowed) from error
 
 
-def _figures(results: Results, checker: str) -> Mapping[str, Any]:
-    return next((result.figures for result in results if result.checker == checker), {})
+def _statistics(results: Results, checker: str) -> Mapping[str, Any]:
+    return next((result.statistics for result in results if result.checker == checker), {})
 
 
 def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
-    figures = ("acknowledged", "looked_for", "lost", "permitted")
-    acknowledged, looked_for, lost, permitted = map(_figures(results, "durability").get, figures)
+    statistics = ("acknowledged", "looked_for", "lost", "permitted")
+    acknowledged, looked_for, lost, permitted = map(_statistics(results, "durability").get, statistics)
     if lost is None:
         return not_shown("no acknowledged write was looked for in the end")
     seen = f"{plural(lost, 'acknowledged write')} lost, {permitted} of them permitted"
@@ -82,7 +82,7 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
 
 
 def _because(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
-    """Give the broken expectation `name` the story of the checker that saw the same, and fold it under that."""
+    """Give the broken expectation `name` the explanation of the checker that saw the same, and fold it under that."""
     for finding in (each for result in results if result.checker == checker for each in result.findings):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
@@ -96,7 +96,7 @@ def _counted(
     choice: str, run: RecordedRun, results: Results, *, what: str, checker: str, figure: str
 ) -> Answer:
     """Answer `shown` and `none` from another checker's figure."""
-    count = _figures(results, checker).get(figure)
+    count = _statistics(results, checker).get(figure)
     if count is None:
         return not_shown(f"{figure} were not counted")
     seen = plural(count, what)
@@ -111,8 +111,8 @@ def _counted(
 def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
     if run.recovered is None or run.cut_short:
         return not_shown("the run ended before it was known whether the system recovers")
-    begun = [one for one in run.episodes if one.injected_ns is not None or one.healing_ns is not None]
-    unhealed = [episode.fault for episode in begun if episode.until_ns is None]
+    begun = [one for one in run.injections if one.injected_ns is not None or one.healing_ns is not None]
+    unhealed = [injection.fault for injection in begun if injection.until_ns is None]
     if not run.recovered and unhealed:
         return not_shown(f"no write was acknowledged, but {unhealed[0]} was never healed")
     seen = "writes were acknowledged" if run.recovered else "no write was acknowledged"

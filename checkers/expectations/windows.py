@@ -23,21 +23,21 @@ GRACE_S = 0.25
 """By default, `blocked` and `flowing` start to count this long after the fault struck."""
 
 
-_Episode = Annotated[str, Meta(min_length=1)]
+_Injection = Annotated[str, Meta(min_length=1)]
 _Size = Annotated[float, Meta(ge=0)]
 
 
 class During(Options, frozen=True):
-    """The value of `blocked` and `flowing`. `during` is an episode's name, or else a fault's."""
+    """The value of `blocked` and `flowing`. `during` is an injection's name, or else a fault's."""
 
-    during: _Episode
+    during: _Injection
     after_s: _Size = GRACE_S
 
 
 class Ratio(Options, frozen=True):
-    """The value of `latency`: an episode and one bound."""
+    """The value of `latency`: an injection and one bound."""
 
-    during: _Episode
+    during: _Injection
     ratio_at_least: _Size | None = None
     ratio_at_most: _Size | None = None
 
@@ -46,7 +46,7 @@ def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) ->
     """Check that some writes (with `flow`) or no writes were acknowledged during the fault."""
     during, windows = value.during, _windows(run, value.during, grace_s=value.after_s)
     if not windows:
-        return not_shown(f"no episode {during} acted for longer than {value.after_s:g} s")
+        return not_shown(f"no injection {during} acted for longer than {value.after_s:g} s")
     writes = _writes(run, windows)
     if not writes:
         return not_shown(f"no write was tried during {during}")
@@ -65,8 +65,8 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     during, at_least, at_most = value.during, value.ratio_at_least, value.ratio_at_most
     windows = _windows(run, during, grace_s=0.0)
     if not windows:
-        return not_shown(f"no episode {during} acted")
-    first_fault_ns = min(episode.from_ns for episode in run.episodes)
+        return not_shown(f"no injection {during} acted")
+    first_fault_ns = min(injection.from_ns for injection in run.injections)
     before = _latencies_ns(_writes(run, [(0, first_fault_ns)]))
     within = _latencies_ns(_writes(run, windows))
     if min(len(before), len(within)) < SAMPLES:
@@ -74,22 +74,26 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     was_ns, became_ns = median(before), median(within)
     ratio = became_ns / max(was_ns, 1)
     seen = f"median latency of writes {seconds(round(was_ns))} before, {seconds(round(became_ns))} during {during}"
-    figures = {"latency_before_s": was_ns / 1e9, "latency_during_s": became_ns / 1e9, "latency_ratio": ratio}
+    statistics = {
+        "latency_before_s": was_ns / 1e9,
+        "latency_during_s": became_ns / 1e9,
+        "latency_ratio": ratio,
+    }
     if at_least is not None and ratio < at_least:
-        return not_shown(f"{seen}: {ratio:.2f} times as much, expected at least {at_least:g}", **figures)
+        return not_shown(f"{seen}: {ratio:.2f} times as much, expected at least {at_least:g}", **statistics)
     if at_most is not None and ratio > at_most:
         answer = not_shown if run.cut_short else broken
-        return answer(f"{seen}: {ratio:.2f} times as much, expected at most {at_most:g}", **figures)
-    return met(f"{seen}: {ratio:.2f} times as much", **figures)
+        return answer(f"{seen}: {ratio:.2f} times as much, expected at most {at_most:g}", **statistics)
+    return met(f"{seen}: {ratio:.2f} times as much", **statistics)
 
 
 def _windows(run: RecordedRun, during: str, *, grace_s: float) -> list[tuple[int, int]]:
-    named = [episode for episode in run.episodes if episode.name == during]
+    named = [injection for injection in run.injections if injection.name == during]
     windows = []
-    for episode in named or [episode for episode in run.episodes if episode.fault == during]:
-        until_ns = run.stopped_ns if episode.healing_ns is None else episode.healing_ns
-        if episode.injected_ns is not None:
-            windows.append((episode.injected_ns + round(grace_s * 1e9), until_ns))
+    for injection in named or [injection for injection in run.injections if injection.fault == during]:
+        until_ns = run.stopped_ns if injection.healing_ns is None else injection.healing_ns
+        if injection.injected_ns is not None:
+            windows.append((injection.injected_ns + round(grace_s * 1e9), until_ns))
     return [(from_ns, until_ns) for from_ns, until_ns in windows if from_ns < until_ns]
 
 

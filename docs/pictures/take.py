@@ -1,6 +1,6 @@
-"""Takes pictures of reports: `python docs/pictures/take.py KIND FOLDER`.
+"""Takes pictures of reports: `python docs/pictures/take.py KIND DIRECTORY`.
 
-| KIND     | FOLDER holds the result of                                                                |
+| KIND     | DIRECTORY holds the result of                                                                |
 | failed | acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log  |
 | clean    | acked run docs/examples/many-failovers.yaml                                               |
 | vm       | make vm                                                                                   |
@@ -17,7 +17,7 @@ WIDTH = 1080
 
 PICTURES = {  # each picture's first and last element
     "failed": {
-        "failed-run": (".kicker", ".figures"),
+        "failed-run": (".kicker", ".statistics"),
         "failed-timeline": ("#timeline", "#timeline"),
         "failed-steps": ("#steps", ".sequence"),
     },
@@ -25,12 +25,12 @@ PICTURES = {  # each picture's first and last element
     "vm": {"vm-report": (".kicker", "#matrix")},
     "history": {"history": (".kicker", "main > :last-child")},
 }
-kind, folder = sys.argv[1:]
+kind, directory = sys.argv[1:]
 
 with sync_playwright() as playwright:
     browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
     page = browser.new_page(viewport={"width": WIDTH, "height": 900})
-    page.goto(Path(folder, "index.html" if kind == "history" else "report.html").resolve().as_uri())
+    page.goto(Path(directory, "index.html" if kind == "history" else "report.html").resolve().as_uri())
     if page.locator("#timeline").count():
         page.wait_for_selector(".tl-live")
     for name, ends in PICTURES[kind].items():

@@ -11,7 +11,7 @@ on:
 permissions:
   contents: read
 
-concurrency: acked # a night must see the night before it
+concurrency: acked # a nightly run must see the nightly run before it
 
 jobs:
   vms:
@@ -21,7 +21,7 @@ jobs:
       image: debian:12
       options: --privileged --init --volume /dev:/dev
     env:
-      NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}-vms
+      RUN_NAME: ${{ github.run_number }}.${{ github.run_attempt }}-vms
     steps:
       - name: Install what the actions need # without zstd, this job and the next would not share a cache
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make zstd
@@ -32,48 +32,48 @@ jobs:
         env:
           DEBIAN_FRONTEND: noninteractive
         run: |
-          git config --global --add safe.directory "$PWD" # so that the night can record commits
+          git config --global --add safe.directory "$PWD" # so that the nightly run can record commits
           apt-get install -y --no-install-recommends e2fsprogs fuse3 iproute2 mount nftables procps util-linux \
             python3-venv \
             vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients dnsmasq-base iptables qemu-system-x86 \
             qemu-utils mmdebstrap syslinux fdisk mtools openssh-client
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
-      - name: Restore the earlier nights # the box is not cached, because it holds a private key
+      - name: Restore the earlier nightly runs # the box is not cached, because it holds a private key
         uses: actions/cache/restore@v6
         with:
-          path: nights
-          key: nights-${{ env.NIGHT }}
-          restore-keys: nights-
-      - name: Run the night
-        run: .venv/bin/acked nightly acked/nightly-vms.yaml --night "$NIGHT" --results nights/vms
+          path: nightly
+          key: nightly-${{ env.RUN_NAME }}
+          restore-keys: nightly-
+      - name: Run the nightly run
+        run: .venv/bin/acked nightly acked/nightly-vms.yaml --name "$RUN_NAME" --results nightly/vms
       - name: Write the job summary
         if: always()
-        run: cat "nights/vms/$NIGHT/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nights
+        run: cat "nightly/vms/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
+      - name: Save the nightly runs
         if: always()
         uses: actions/cache/save@v6
         with:
-          path: nights
-          key: nights-${{ env.NIGHT }}
+          path: nightly
+          key: nightly-${{ env.RUN_NAME }}
       - name: Upload JUnit and JSON
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v7
         with:
-          name: night-${{ env.NIGHT }}
+          name: nightly-${{ env.RUN_NAME }}
           path: |
-            nights/vms/${{ env.NIGHT }}/junit.xml
-            nights/vms/${{ env.NIGHT }}/batch.json
+            nightly/vms/${{ env.RUN_NAME }}/junit.xml
+            nightly/vms/${{ env.RUN_NAME }}/batch.json
 
-  night:
+  nightly:
     needs: vms # the cache brings its results here, to be published
     if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
     env:
-      NIGHT: ${{ github.run_number }}.${{ github.run_attempt }}
+      RUN_NAME: ${{ github.run_number }}.${{ github.run_attempt }}
     outputs:
-      pages: ${{ steps.upload.outcome == 'success' && format('pages-{0}', env.NIGHT) || '' }}
+      pages: ${{ steps.upload.outcome == 'success' && format('pages-{0}', env.RUN_NAME) || '' }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -85,39 +85,39 @@ jobs:
             python3-venv
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
-      - name: Restore the earlier nights
+      - name: Restore the earlier nightly runs
         uses: actions/cache/restore@v6
         with:
-          path: nights
-          key: nights-${{ env.NIGHT }}
-          restore-keys: nights-
-      - name: Run the night
-        run: sudo .venv/bin/acked nightly acked/nightly.yaml --night "$NIGHT"
+          path: nightly
+          key: nightly-${{ env.RUN_NAME }}
+          restore-keys: nightly-
+      - name: Run the nightly run
+        run: sudo .venv/bin/acked nightly acked/nightly.yaml --name "$RUN_NAME"
       - name: Write the job summary
         if: always()
         run: |
-          sudo chown -R "$(id -u)" nights
-          cat "nights/$NIGHT/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nights
+          sudo chown -R "$(id -u)" nightly
+          cat "nightly/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
+      - name: Save the nightly runs
         if: always()
         uses: actions/cache/save@v6
         with:
-          path: nights
-          key: nights-${{ env.NIGHT }}
+          path: nightly
+          key: nightly-${{ env.RUN_NAME }}
       - name: Upload JUnit and JSON
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v7
         with:
-          name: night-${{ env.NIGHT }}
+          name: nightly-${{ env.RUN_NAME }}
           path: |
-            nights/${{ env.NIGHT }}/junit.xml
-            nights/${{ env.NIGHT }}/batch.json
+            nightly/${{ env.RUN_NAME }}/junit.xml
+            nightly/${{ env.RUN_NAME }}/batch.json
       - name: Collect the history pages and the reports # the other files can contain secrets
         id: collect
         if: ${{ !cancelled() }}
         run: |
           mkdir -p public
-          cd nights
+          cd nightly
           test -f index.html
           find . -maxdepth 5 -type f \( -path ./index.html -o -path ./vms/index.html -o -name report.html \) \
             -exec cp --parents -t ../public {} +
@@ -126,13 +126,13 @@ jobs:
         if: ${{ !cancelled() && steps.collect.outcome == 'success' }} # do not publish an incomplete copy
         uses: actions/upload-pages-artifact@v5
         with:
-          name: pages-${{ env.NIGHT }}
+          name: pages-${{ env.RUN_NAME }}
           path: public
           retention-days: 7
 
   pages:
-    needs: night
-    if: ${{ !cancelled() && needs.night.outputs.pages }} # a red night is published too
+    needs: nightly
+    if: ${{ !cancelled() && needs.nightly.outputs.pages }} # a red nightly run is published too
     runs-on: ubuntu-24.04
     permissions:
       pages: write
@@ -144,4 +144,4 @@ jobs:
       - id: deploy
         uses: actions/deploy-pages@v5
         with:
-          artifact_name: ${{ needs.night.outputs.pages }}
+          artifact_name: ${{ needs.nightly.outputs.pages }}

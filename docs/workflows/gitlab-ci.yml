@@ -7,13 +7,13 @@
     - if: $CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web"
 
 # GitLab publishes Pages only from a job that succeeds, so this job hands its exit code to the next.
-acked-night:
+acked-nightly:
   extends: .acked
   timeout: 3h # keep the plan's budget well below this
-  resource_group: acked # a night must see the night before it
+  resource_group: acked # a nightly run must see the nightly run before it
   cache:
-    key: acked-nights
-    paths: [nights]
+    key: acked-nightly
+    paths: [nightly]
     when: always
   before_script: # add the packages of your system here
     - apt-get update
@@ -23,11 +23,11 @@ acked-night:
     - .venv/bin/pip install -r acked/requirements.txt
   script:
     - code=0
-    - .venv/bin/acked nightly acked/nightly.yaml --night "$CI_PIPELINE_IID" || code=$?
+    - .venv/bin/acked nightly acked/nightly.yaml --name "$CI_PIPELINE_IID" || code=$?
     - echo "ACKED_EXIT_CODE=$code" > acked.env
     # Publish only the history page and the reports. The other files can contain secrets.
     - mkdir -p public
-    - (cd nights && test -f index.html &&
+    - (cd nightly && test -f index.html &&
       find . -maxdepth 4 -type f \( -path ./index.html -o -name report.html \) -exec cp --parents -t ../public {} +)
       || exit "$((code?code:$?))"
   pages: true
@@ -36,15 +36,15 @@ acked-night:
     expire_in: 1 week
     paths:
       - public
-      - nights/$CI_PIPELINE_IID/batch.json
-      - nights/$CI_PIPELINE_IID/summary.md
+      - nightly/$CI_PIPELINE_IID/batch.json
+      - nightly/$CI_PIPELINE_IID/summary.md
     reports:
-      junit: nights/$CI_PIPELINE_IID/junit.xml
+      junit: nightly/$CI_PIPELINE_IID/junit.xml
       dotenv: acked.env
 
 acked-verdict:
   extends: .acked
-  needs: [acked-night]
+  needs: [acked-nightly]
   variables:
     GIT_STRATEGY: none
   script:

@@ -1,5 +1,5 @@
 # A first plan for virtual machines. It runs as it is; add your own system under `systems`.
-# A run takes about a minute. The cells that do not fit into the budget wait for the next nights.
+# A run takes about a minute. The test cases that do not fit into the budget wait for the next nightly runs.
 budget: 1h
 run_limit: 15m
 keep: {size: 300M}

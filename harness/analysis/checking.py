@@ -20,9 +20,9 @@ from harness.api.checker import (
     Finding,
     RecordedRun,
     apply_undeclared_faults,
-    not_judged,
+    inconclusive_result,
+    not_applicable,
     result_of,
-    undecided,
 )
 from harness.errors import AckedError, DamagedError, SettingError, UsageError
 from harness.scenario import assembly
@@ -75,10 +75,10 @@ def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -
         entry, chosen = wanted.get(name, Asked(name=name)), name in wanted or name in usual
         result = guarded(name, partial(_check_run, entry, run, chosen=chosen))
         if name in wanted and not result.applies:
-            result = undecided(result.checker, f"asked for, but {result.summary}")
+            result = inconclusive_result(result.checker, f"asked for, but {result.summary}")
         results.append(result)
     if not any(result.applies for result in results):
-        results.append(undecided(CHOICE, "no checker applies to this run"))
+        results.append(inconclusive_result(CHOICE, "no checker applies to this run"))
     return tuple(results)
 
 
@@ -113,7 +113,7 @@ def _check_run(asked: Asked, run: RecordedRun, *, chosen: bool) -> CheckResult:
     except SettingError as error:
         raise UsageError(f"{error.field}: {error}") from error
     operations = ", ".join(sorted(run.history.names)) or "none"
-    return not_judged(checker.name, f"it is not for these operations: {operations}")
+    return not_applicable(checker.name, f"it is not for these operations: {operations}")
 
 
 @cache
@@ -180,7 +180,7 @@ def ran_out(error: BaseException) -> bool:
 
 def out_of_memory(name: str, error: BaseException) -> CheckResult:
     """Return the inconclusive result of a check that ran out of memory."""
-    return undecided(name, f"not enough memory{f': {error}' if str(error) else ''}")
+    return inconclusive_result(name, f"not enough memory{f': {error}' if str(error) else ''}")
 
 
 _GROUP = "acked.checkers"
@@ -190,7 +190,7 @@ OF_THE_HARNESS: Mapping[str, str] = {
         "Checks that the evidence can prove something: operations succeeded, and any faults acted."
     ),
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
-    "expectations": "Checks what the scenario's author expects of the run, beyond the promise of the mode.",
+    "expectations": "Checks what the scenario's author expects of the run, beyond the guarantee of the mode.",
 }
 
 

@@ -13,13 +13,13 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from harness.api.checker import CheckResult, Diagnosis, Finding, StoryStep
+from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding
 from harness.history.record.result import RootCause, packed, ranges
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
 STEPS = 7
-"""A finding without a diagnosis lends this many of its lines to the story."""
+"""A finding without a diagnosis lends this many of its lines to the explanation."""
 
 _GRAVEST_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
@@ -46,7 +46,7 @@ def fold(
 
 
 def refuse_malformed(check: CheckResult) -> None:
-    """Raise TypeError if a plug-in's findings can't be folded and saved. They would cost all other verdicts."""
+    """Raise TypeError if a plugin's findings can't be folded and saved. They would cost all other verdicts."""
     try:
         msgspec.json.decode(msgspec.json.encode(fold([check])[1]), type=list[RootCause])
         for symptom in _symptoms(0, check):  # these parts are used only beside the findings of other checks
@@ -97,13 +97,13 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
 
 
-def steps_of(lines: Sequence[str]) -> tuple[StoryStep, ...]:
-    """Return the first lines of a finding as a story."""
-    return tuple(StoryStep(None, str(line)) for line in lines[:STEPS])
+def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
+    """Return the first lines of a finding as an explanation."""
+    return tuple(ExplanationStep(None, str(line)) for line in lines[:STEPS])
 
 
 def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
-    """Return the little that titles and lines say. The lines of an error are a traceback, not a story."""
+    """Return the little that titles and lines say. The lines of an error are a traceback, not an explanation."""
     _, *more = (
         each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
     )
@@ -156,7 +156,7 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
             each.diagnosis for each in followers if each.diagnosis.title != diagnosis.title
         ),
         findings=tuple(place for each in (*roots, *followers) for place in each.findings),
-        episodes=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.episodes)),
+        injections=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.injections)),
         operation=next(map(int, diagnosis.operations), None),
         operations=packed(id_ for each in roots for id_ in each.operations),
         lost=packed(id_ for each in losses for id_ in each.operations),

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from harness.api.checker import CheckResult, doubt, result_of, violation
+from harness.api.checker import CheckResult, inconclusive_finding, result_of, violation
 from harness.api.machine import LOG_CUT
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
@@ -47,15 +47,19 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
         if count
     ]
     if not lines:
-        findings.append(doubt("there is no log to search"))
+        findings.append(inconclusive_finding("there is no log to search"))
     if cut:
         findings.append(
-            doubt(f"{plural(len(cut), 'log')} not complete: the missing lines were not searched", *cut)
+            inconclusive_finding(
+                f"{plural(len(cut), 'log')} not complete: the missing lines were not searched", *cut
+            )
         )
     found = sum(counts.values())
     summary = f"{plural(lines, 'line')} of {plural(len(logs), 'log')}: {found} found"
     anomalies = ("log-pattern",) if found else ()
-    return result_of(NAME, summary, findings, figures={"lines": lines, "found": counts}, anomalies=anomalies)
+    return result_of(
+        NAME, summary, findings, statistics={"lines": lines, "found": counts}, anomalies=anomalies
+    )
 
 
 def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
@@ -70,7 +74,7 @@ def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
 
 
 def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
-    """Return the lines of all logs and all node reports in a run's folder."""
+    """Return the lines of all logs and all node reports in a run's directory."""
     kept = {str(path.relative_to(run)): _heard(path) for path in node_events.files(run)}
     return {**logs_in(run / LOGS), **kept}
 
@@ -80,10 +84,10 @@ def _heard(path: Path) -> Iterator[str]:
         yield LOG_CUT if heard.cut else heard.line
 
 
-def logs_in(folder: Path) -> Mapping[str, Iterable[str]]:
-    """Return a lazy reader for each file in a folder. Links are skipped, because the folder may be untrusted."""
-    paths = sorted(path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
-    return {str(path.relative_to(folder)): _lines(path) for path in paths}
+def logs_in(directory: Path) -> Mapping[str, Iterable[str]]:
+    """Return a lazy reader for each file in a directory. Links are skipped, because the directory may be untrusted."""
+    paths = sorted(path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
+    return {str(path.relative_to(directory)): _lines(path) for path in paths}
 
 
 def _lines(path: Path) -> Iterator[str]:

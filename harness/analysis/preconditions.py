@@ -1,7 +1,7 @@
 """Keeps a run in which nothing happened from passing.
 
 A run is vacuous if no client's write was acknowledged, if an injection or a heal lacks evidence, or if it missed
-a premise. A vacuous run can show a violation, but can't show that a promise holds.
+a precondition. A vacuous run can show a violation, but can't show that a guarantee holds.
 
 Every fault that the user asked for must have had an effect. An optional step, or one that a search drew, may be
 idle, provided that another fault had an effect.
@@ -10,9 +10,9 @@ idle, provided that another fault had an effect.
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from harness.api.checker import CheckResult, Finding, doubt, result_of
-from harness.api.injection import Effect, Episode, Proof
-from harness.api.machine import describe_deaths
+from harness.api.checker import CheckResult, Finding, inconclusive_finding, result_of
+from harness.api.injection import Effect, Evidence, Injection
+from harness.api.machine import describe_unexpected_exits
 from harness.api.system import OPERATOR_WAITS
 from harness.history.record.result import Fact, FaultTally
 from harness.history.record.run_state import RunState
@@ -24,12 +24,12 @@ NAME = "soundness"
 
 def judge(
     state: RunState | None,
-    episodes: Sequence[Episode],
+    injections: Sequence[Injection],
     *,
     acknowledged: int,
     planned: int,
     optional: Collection[int] = (),
-    premises: Sequence[Fact] = (),
+    preconditions: Sequence[Fact] = (),
     generated: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
@@ -42,29 +42,33 @@ def judge(
     """
     findings = (
         *_of_state(state, acknowledged, killed=killed),
-        *_of_episodes(state, episodes, planned, optional, generated=generated),
-        *(doubt(f"a premise was missed: {each.text}") for each in premises if each.applies and not each.met),
+        *_of_injections(state, injections, planned, optional, generated=generated),
+        *(
+            inconclusive_finding(f"a precondition was missed: {each.text}")
+            for each in preconditions
+            if each.applies and not each.met
+        ),
         *_of_recovery(state, expected=recovery_expected),
     )
-    faults = [episode for episode in episodes if not episode.compared]
+    faults = [injection for injection in injections if not injection.compared]
     healed = sum(map(_is_proved, faults))
-    idle = sum(episode.idle for episode in faults)
+    idle = sum(injection.idle for injection in faults)
     sound = f"{plural(acknowledged, 'write')} of clients, {plural(healed, 'fault')} with evidence"
     if idle:
         sound += f", {idle} idle"
     summary = findings[0].title if findings else sound
     if len(findings) > 1:
         summary += f", and {len(findings) - 1} more"
-    counts = {"episodes": len(episodes), "proved": healed, "idle": idle}
-    return result_of(NAME, summary, findings, figures={"acknowledged_by_clients": acknowledged, **counts})
+    counts = {"injections": len(injections), "proved": healed, "idle": idle}
+    return result_of(NAME, summary, findings, statistics={"acknowledged_by_clients": acknowledged, **counts})
 
 
 def tally(
-    planned: Sequence[FaultStep], episodes: Sequence[Episode], optional: Collection[int] = ()
+    planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
-    """Return what became of the planned faults. The plan foresees that the `optional` episodes may be idle."""
-    faults = [each for each in episodes if not each.compared and not _never_struck(each)]
-    declined = [each for each in episodes if _never_struck(each) and OPERATOR_WAITS in str(each.error)]
+    """Return what became of the planned faults. The plan foresees that the `optional` injections may be idle."""
+    faults = [each for each in injections if not each.compared and not _never_struck(each)]
+    declined = [each for each in injections if _never_struck(each) and OPERATOR_WAITS in str(each.error)]
     missing = Counter(step.fault for step in planned) - Counter(each.fault for each in (*faults, *declined))
     return FaultTally(
         waited=bool(declined),
@@ -75,50 +79,52 @@ def tally(
     )
 
 
-def _is_proved(episode: Episode) -> bool:
-    return episode.injection_proven and episode.heal_proven
+def _is_proved(injection: Injection) -> bool:
+    return injection.injection_proven and injection.heal_proven
 
 
-def _never_struck(episode: Episode) -> bool:
+def _never_struck(injection: Injection) -> bool:
     """Return whether a fault found no target, or was not yet due when the run ended."""
-    return episode.error is not None and episode.idle and episode.injected_ns is None
+    return injection.error is not None and injection.idle and injection.injected_ns is None
 
 
 def _of_state(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
     if state is None:
-        yield doubt("the harness was killed before the run was over")
+        yield inconclusive_finding("the harness was killed before the run was over")
     elif killed:
-        yield doubt("the harness was killed before it had judged the run")
+        yield inconclusive_finding("the harness was killed before it had judged the run")
     elif state.interrupted:
-        yield doubt("the run was interrupted")
+        yield inconclusive_finding("the run was interrupted")
     if not acknowledged:
-        yield doubt("no write of a client was acknowledged")
+        yield inconclusive_finding("no write of a client was acknowledged")
 
 
-def _of_episodes(
+def _of_injections(
     state: RunState | None,
-    episodes: Sequence[Episode],
+    injections: Sequence[Injection],
     planned: int,
     optional: Collection[int],
     *,
     generated: bool,
 ) -> Iterator[Finding]:
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
-    for episode in episodes:
-        if not (episode.idle and (generated or episode.id in optional)):
-            yield from _of_injection(episode, late=_is_late(episode, stopped_ns), generated=generated)
-        yield from _of_heal(episode)
-    faults = [episode for episode in episodes if not episode.compared]
+    for injection in injections:
+        if not (injection.idle and (generated or injection.id in optional)):
+            yield from _of_injection(injection, late=_is_late(injection, stopped_ns), generated=generated)
+        yield from _of_heal(injection)
+    faults = [injection for injection in injections if not injection.compared]
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
-        missed = (what for episode in faults for what in _missed(episode.injected))
-        yield doubt("no fault had any effect while the clients ran", *missed)
+        missed = (what for injection in faults for what in _missed(injection.injected))
+        yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
     if missing := planned - len(faults):
-        yield doubt(f"{missing} of {planned} faults were never injected")
+        yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
 
 
-def _is_late(episode: Episode, stopped_ns: int | None) -> bool:
+def _is_late(injection: Injection, stopped_ns: int | None) -> bool:
     """Return whether a fault struck only after the clients had stopped."""
-    return stopped_ns is not None and episode.injected_ns is not None and episode.injected_ns >= stopped_ns
+    return (
+        stopped_ns is not None and injection.injected_ns is not None and injection.injected_ns >= stopped_ns
+    )
 
 
 def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
@@ -127,41 +133,45 @@ def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]
     if state.recovered is False:
         if not expected:
             return
-        yield doubt(
+        yield inconclusive_finding(
             "the system did not recover: no write was acknowledged after the faults were healed",
-            *describe_deaths(state.deaths),
+            *describe_unexpected_exits(state.unexpected_exits),
         )
     elif state.recovered is None:
-        yield doubt("the run ended before it was known whether the system recovers")
+        yield inconclusive_finding("the run ended before it was known whether the system recovers")
     if state.unsettled:
-        yield doubt("the nodes did not settle", state.unsettled, *describe_deaths(state.deaths))
+        yield inconclusive_finding(
+            "the nodes did not settle", state.unsettled, *describe_unexpected_exits(state.unexpected_exits)
+        )
 
 
-def _of_injection(episode: Episode, *, late: bool, generated: bool) -> Iterator[Finding]:
-    what = _label(episode)
-    if _never_struck(episode):
-        yield doubt(f"{what} was never injected: {episode.error}")
-    elif episode.error is not None:
-        yield doubt(f"{what} went wrong", episode.error)
-    if episode.injected_ns is None:
-        if episode.error is None:
-            yield doubt(f"{what} was never injected")
-    elif not episode.injection_proven or (
-        episode.spared and not (generated or episode.has_effect(Effect.SWITCHED_OVER))
+def _of_injection(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
+    what = _label(injection)
+    if _never_struck(injection):
+        yield inconclusive_finding(f"{what} was never injected: {injection.error}")
+    elif injection.error is not None:
+        yield inconclusive_finding(f"{what} went wrong", injection.error)
+    if injection.injected_ns is None:
+        if injection.error is None:
+            yield inconclusive_finding(f"{what} was never injected")
+    elif not injection.injection_proven or (
+        injection.spared and not (generated or injection.has_effect(Effect.SWITCHED_OVER))
     ):
-        yield doubt(f"nothing shows that {what} acted", *_missed(episode.injected))
-    elif late and not generated and not episode.compared:
-        yield doubt(f"{what} struck only after the clients had stopped")
+        yield inconclusive_finding(f"nothing shows that {what} acted", *_missed(injection.injected))
+    elif late and not generated and not injection.compared:
+        yield inconclusive_finding(f"{what} struck only after the clients had stopped")
 
 
-def _of_heal(episode: Episode) -> Iterator[Finding]:
-    if episode.injected_ns is not None and not episode.heal_proven:
-        yield doubt(f"nothing shows that {_label(episode)} was healed", *_missed(episode.healed))
+def _of_heal(injection: Injection) -> Iterator[Finding]:
+    if injection.injected_ns is not None and not injection.heal_proven:
+        yield inconclusive_finding(
+            f"nothing shows that {_label(injection)} was healed", *_missed(injection.healed)
+        )
 
 
-def _label(episode: Episode) -> str:
-    return f"{episode.fault} on {', '.join(episode.aimed_at)}" if episode.aimed_at else episode.fault
+def _label(injection: Injection) -> str:
+    return f"{injection.fault} on {', '.join(injection.aimed_at)}" if injection.aimed_at else injection.fault
 
 
-def _missed(proofs: Sequence[Proof]) -> tuple[str, ...]:
-    return tuple(proof.what for proof in proofs if not proof.shown)
+def _missed(evidence_items: Sequence[Evidence]) -> tuple[str, ...]:
+    return tuple(evidence.what for evidence in evidence_items if not evidence.shown)

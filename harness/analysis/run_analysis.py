@@ -1,6 +1,6 @@
 """Judges a recorded run: `acked run` does so at its end, and `acked check` at any later time.
 
-The verdict depends only on what is in the run's folder, so anyone can reproduce it.
+The verdict depends only on what is in the run's directory, so anyone can reproduce it.
 
 Checks a run against the expectations of its scenario.
 """
@@ -26,9 +26,9 @@ from harness.api.checker import (
     Limits,
     RecordedRun,
     Results,
-    not_judged,
+    inconclusive_result,
+    not_applicable,
     result_of,
-    undecided,
 )
 from harness.api.configuration import Measurement
 from harness.api.system import shortest_timeout_s
@@ -49,24 +49,24 @@ READING = "reading"
 def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
     """Judge a recorded run.
 
-    The run itself passes `live`. For any other caller, a folder without results means that the harness was
+    The run itself passes `live`. For any other caller, a directory without results means that the harness was
     killed. A checker that raises gets the verdict `error` and does not hide what the other checkers find.
-    Raises UsageError if the folder holds no run, and DamagedError if a file is damaged.
+    Raises UsageError if the directory holds no run, and DamagedError if a file is damaged.
     """
     scenario, state = recording.scenario, recording.state or RunState()
     if state.skipped is not None:
-        return unjudged(scenario, state, Verdict.INCONCLUSIVE)
+        return unchecked_result(scenario, state, Verdict.INCONCLUSIVE)
     if state.stranger or not recording.has_history:
-        return unjudged(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
+        return unchecked_result(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
     name, limits = recording.system.name, limits or Limits()
-    killed = not live and not (recording.folder / RESULTS_FILE).exists()
+    killed = not live and not (recording.directory / RESULTS_FILE).exists()
     with recording.blaming_scenario(), host.limit(limits.memory_limit_mb or host.available_mb()):
         try:
             run = for_checkers(recording, state, limits)
         except MemoryError:
             check = out_of_memory(READING, MemoryError("the recorded run does not fit"))
             verdict = Verdict.ERROR if state.error else check.verdict
-            return with_checks(unjudged(scenario, state, verdict), [check])
+            return with_checks(unchecked_result(scenario, state, verdict), [check])
         with blaming_damage(run):
             result = _judge(run, recording, killed=killed)
             return replace(
@@ -74,14 +74,14 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
             )
 
 
-def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
+def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult:
     """Return a result without checks, as for a run that was skipped or failed to start."""
     return RunResult(
         name=scenario.name,
         verdict=verdict,
         mode=scenario.mode,
         seed=scenario.seed,
-        promise=scenario.promise,
+        guarantee=scenario.guarantee,
         backend=scenario.backend,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
@@ -89,7 +89,7 @@ def unjudged(scenario: Scenario, state: RunState, verdict: Verdict) -> RunResult
         interrupted=state.interrupted,
         error=state.error,
         warnings=state.warnings,
-        deaths=state.deaths,
+        unexpected_exits=state.unexpected_exits,
         saturation=state.saturation,
         seconds=state.seconds,
     )
@@ -112,15 +112,15 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         # A new primary may answer for an entry of an older epoch. Only its reported election would tell.
         history = without_positions(history)
     return RecordedRun(
-        contract=recording.system.contract().under(recording.episodes),
+        contract=recording.system.contract().under(recording.injections),
         workload=recording.workload,
         history=history,
         events=reports.events,
-        episodes=recording.episodes,
+        injections=recording.injections,
         clock_error_ns=reports.clock_error_ns,
         reports=reports.complete,
         statuses=() if reports.complete else recording.statuses,
-        survivor=state.survivor,
+        final_primary=state.final_primary,
         first_primary=state.first_primary,
         last_primary=state.last_primary,
         recovered=state.recovered,
@@ -131,7 +131,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         catching_up=state.catching_up,
         stalled_primary=state.stalled_primary,
         inspections=state.inspections,
-        deaths=state.deaths,
+        unexpected_exits=state.unexpected_exits,
         strangers=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
@@ -141,7 +141,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
             if number in state.left_out
             for effect in assembly.fault(step, recording.system).effects or ()
         },
-        promise=scenario.promise,
+        guarantee=scenario.guarantee,
         limits=limits,
         stopped_ns=stopped_ns,
         final_cut_ns=state.final_cut_ns,
@@ -156,12 +156,14 @@ def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, Ch
     if reports.cut_ns is None:
         return {}
     ended = recording.history.until(reports.cut_ns)
-    early = replace(run, history=ended, events=reports.before_cut, reports=True, statuses=(), survivor=None)
+    early = replace(
+        run, history=ended, events=reports.before_cut, reports=True, statuses=(), final_primary=None
+    )
     until = f"the evidence reached its limit at {reports.cut_ns / 1e9:.3f} s; until then"
     return {
         each.checker: replace(each, summary=f"{until}, {each.summary}")
         if each.verdict is Verdict.FAILED
-        else not_judged(each.checker, f"{until} it proves no violation")
+        else not_applicable(each.checker, f"{until} it proves no violation")
         for each in checking.judge_reports(early)
     }
 
@@ -169,13 +171,13 @@ def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, Ch
 def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
     scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
     facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
-    measured = statistics.measure(run.history, run.workload, run.episodes, state)
+    measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = {number for number, step in enumerate(recording.steps) if step.optional}
     sound = preconditions.judge(
         state,
-        run.episodes,
+        run.injections,
         acknowledged=measured.by_clients,
-        premises=facts,
+        preconditions=facts,
         planned=len(recording.steps) + bool(run.final_cut_ns),
         optional=optional,
         generated=scenario.generated,
@@ -193,30 +195,30 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         checks.append(guarded("expectations", partial(checker.apply_undeclared_faults, answered, run)))
     uncut = scenario.final_power_cut and not run.final_cut_ns
     if uncut and all(check.verdict is Verdict.PASSED for check in checks):
-        checks[0] = undecided(preconditions.NAME, "the final power cut did not take place")
+        checks[0] = inconclusive_result(preconditions.NAME, "the final power cut did not take place")
     result = _conclude(scenario, state or RunState(), measured, checks, run)
     why = next((each.text for each in facts if not each.applies), "")
     if why and result.verdict is Verdict.PASSED:
         result = replace(result, verdict=Verdict.INCONCLUSIVE, skipped=why, applies=False)
     faults = preconditions.tally(
-        scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.episodes, optional
+        scenario.faults + (FINAL_CUT,) * bool(run.final_cut_ns), run.injections, optional
     )
-    return replace(result, faults=faults, premises=facts, failovers=count_failovers(run))
+    return replace(result, faults=faults, preconditions=facts, failovers=count_failovers(run))
 
 
 def _conclude(
     scenario: Scenario,
     state: RunState,
-    measured: statistics.Figures,
+    measured: statistics.Statistics,
     checks: Sequence[CheckResult],
     run: RecordedRun,
 ) -> RunResult:
     verdict = Verdict.PASSED if state.error is None else Verdict.ERROR
     cut = ("the last line of the history was cut off and is left out",) if run.history.truncated else ()
     stopped_ns = state.stopped_ns or run.stopped_ns
-    probed = next((each.figures.get("measurement") for each in checks if each.checker == "waits"), None)
+    probed = next((each.statistics.get("measurement") for each in checks if each.checker == "waits"), None)
     result = replace(
-        with_checks(unjudged(scenario, state, verdict), checks),
+        with_checks(unchecked_result(scenario, state, verdict), checks),
         acknowledged=measured.acknowledged,
         clients_s=0.0 if state.started_ns is None else max(0, stopped_ns - state.started_ns) / 1e9,
         failed_operations=measured.failed_operations,
@@ -226,13 +228,13 @@ def _conclude(
         latency=measured.latency,
         measurement=msgspec.convert(probed, Measurement | None),
         stretches=measured.stretches,
-        episodes=tuple(run.episodes),
+        injections=tuple(run.injections),
         warnings=(*state.warnings, *cut),
     )
-    if state.survivor is None and (state.error or state.recovered is None):
+    if state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_echoes(result)))
     # All figures on losses come from one checker, because other checkers give the same names other meanings.
-    losses = next((check.figures for check in checks if "lost" in check.figures), None)
+    losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
 
 
@@ -267,9 +269,9 @@ def check_expectations(expect: Mapping[str, Any], run: RecordedRun, results: Res
         for name, (expectation, value) in assembly.expectations(expect).items()
     }
     as_expected = sum(answer.verdict is Verdict.PASSED for answer in answers.values())
-    figures = {figure: value for answer in answers.values() for figure, value in answer.figures.items()}
+    statistics = {figure: value for answer in answers.values() for figure, value in answer.statistics.items()}
     summary = f"{as_expected} of {plural(len(answers), 'expectation')} met"
-    return result_of("expectations", summary, starmap(_finding, answers.items()), figures=figures)
+    return result_of("expectations", summary, starmap(_finding, answers.items()), statistics=statistics)
 
 
 def _finding(name: str, answer: Answer) -> Finding:
@@ -284,4 +286,4 @@ def _finding(name: str, answer: Answer) -> Finding:
 
 def count_failovers(run: RecordedRun) -> int:
     """Return `RunResult.failovers`, whether or not the scenario expects a failover."""
-    return int(check_expectations({"failover": "shown"}, run, ()).figures.get("failovers", 0))
+    return int(check_expectations({"failover": "shown"}, run, ()).statistics.get("failovers", 0))

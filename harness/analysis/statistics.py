@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.workload import Workload
 from harness.history.history import History, Outcome
 from harness.history.record.result import P99_WRITES, Latency, Outage, Stretch
@@ -26,7 +26,7 @@ OUTAGE_WRITES = 3
 """During a fault, this many writes in a row without an acknowledgement replace the rule of `OUTAGE_GAPS`."""
 
 
-class Figures(Struct, frozen=True, kw_only=True):
+class Statistics(Struct, frozen=True, kw_only=True):
     """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
 
     acknowledged: int
@@ -40,8 +40,8 @@ class Figures(Struct, frozen=True, kw_only=True):
 
 
 def measure(
-    history: History, workload: Workload, episodes: Sequence[Episode], state: RunState | None = None
-) -> Figures:
+    history: History, workload: Workload, injections: Sequence[Injection], state: RunState | None = None
+) -> Statistics:
     """Read the history once and return its figures; holds 17 bytes for each write."""
     import numpy as np
 
@@ -50,7 +50,7 @@ def measure(
     own_returns, unanswered, degraded = array("q"), array("q"), array("b")
     busy_ns = 0
     # After an operator's promotion, the harness's writes measure its own wait and not the system's recovery.
-    helped_ns = min((episode.from_ns for episode in episodes if episode.compared), default=None)
+    helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
         if is_client:
@@ -73,7 +73,7 @@ def measure(
         tried = np.concatenate((called, np.asarray(unanswered)))
         answered = (called >= from_ns) & (returned <= until_ns)
         return Stretch(
-            episode=name,
+            injection=name,
             seconds=max(0, until_ns - from_ns) / 1e9,
             called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),
             acknowledged=int(answered.sum()),
@@ -89,14 +89,14 @@ def measure(
 
     acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
     faults = [
-        each for each in episodes if each.injected_ns is not None and not each.idle and not each.compared
+        each for each in injections if each.injected_ns is not None and not each.idle and not each.compared
     ]
     outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), busy_ns, faults, waited))
-    return Figures(
+    return Statistics(
         acknowledged=counts[Outcome.OK],
         failed_operations=counts[Outcome.FAIL],
         unknown=counts[Outcome.INFO],
-        stretches=tuple(stretch(*span) for span in _spans(episodes, state)),
+        stretches=tuple(stretch(*span) for span in _spans(injections, state)),
         by_clients=len(returns),
         latency=_latency(returned - called),
         rto=_rto(outages, faults),
@@ -104,15 +104,15 @@ def measure(
     )
 
 
-def _spans(episodes: Sequence[Episode], state: RunState | None) -> Iterator[tuple[str, int, int]]:
-    """Yield the name, start and end of each name's last episode."""
+def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
+    """Yield the name, start and end of each name's last injection."""
     if state is None or state.stopped_ns is None:
         return
-    for name, episode in {
-        each.name: each for each in episodes if each.name and each.injection_proven
+    for name, injection in {
+        each.name: each for each in injections if each.name and each.injection_proven
     }.items():
-        if episode.injected_ns is not None and episode.healing_ns is not None:
-            yield name, episode.injected_ns, min(episode.healing_ns, state.stopped_ns)
+        if injection.injected_ns is not None and injection.healing_ns is not None:
+            yield name, injection.injected_ns, min(injection.healing_ns, state.stopped_ns)
 
 
 def _latency(spans_ns: "NDArray[np.int64]") -> Latency:
@@ -128,7 +128,7 @@ def _outages(
     acks_ns: "NDArray[np.int64]",
     unanswered_ns: "NDArray[np.int64]",
     busy_ns: int,
-    faults: Sequence[Episode],
+    faults: Sequence[Injection],
     waited: Callable[[int, int], bool],
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
@@ -163,7 +163,7 @@ def _outages(
             )
 
 
-def _rto(outages: Sequence[Outage], faults: Sequence[Episode]) -> float | None:
+def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None:
     """An outage after a heal counts, because a system may depose its primary only then."""
     since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
     return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None

@@ -1,7 +1,7 @@
-"""Decides whether a premise of a step was met, and states the facts.
+"""Decides whether a precondition of a step was met, and states the facts.
 
-A step waits until the run so far meets its premises. The judge later asks the same function about the record.
-No premise requires misbehaviour: where a server may block, it is enough that clients kept calling.
+A step waits until the run so far meets its preconditions. The judge later asks the same function about the record.
+No precondition requires misbehaviour: where a server may block, it is enough that clients kept calling.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -13,13 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.checker import RecordedRun
-from harness.api.injection import Effect, Episode
+from harness.api.injection import Effect, Injection
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import Fact
-from harness.scenario.scenario import Claim, Premise
+from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.text import plural
 
 BLOCKED_LATENCIES = 5
@@ -36,58 +36,65 @@ CONNECT_S = 0.6
 
 
 class Observed(Struct, frozen=True):
-    """What premises rest on. `writes` are those of the clients, including the ones that have not returned."""
+    """What preconditions rest on. `writes` are those of the clients, including the ones that have not returned."""
 
-    episodes: Sequence[Episode]
+    injections: Sequence[Injection]
     writes: Collection[Operation]
     samples: Sequence[StatusSample]
 
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
-    """Yield the facts about all premises of a recorded run, in the order of time."""
-    steps, episodes = recording.steps, {each.id: each for each in run.episodes if not each.compared}
+    """Yield the facts about all preconditions of a recorded run, in the order of time."""
+    steps, injections = recording.steps, {each.id: each for each in run.injections if not each.compared}
     due = [
-        (premise, episode, during, (episode.healing_ns or run.stopped_ns) if during else episode.from_ns)
+        (
+            precondition,
+            injection,
+            during,
+            (injection.healing_ns or run.stopped_ns) if during else injection.from_ns,
+        )
         for id_, step in enumerate(steps)
-        if (episode := episodes.get(id_))
-        for during, premises in ((False, step.before), (True, step.during))
-        for premise in premises
+        if (injection := injections.get(id_))
+        for during, preconditions in ((False, step.before), (True, step.during))
+        for precondition in preconditions
     ]
     if due:
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
-        observed = Observed(run.episodes, writes, recording.statuses)
-        for premise, episode, during, until_ns in sorted(due, key=lambda each: each[-1]):
-            never = Fact(that=premise.that, met=False, text=f"{_label(episode)} did not happen")
-            fact = establish(premise, episode, observed, min(until_ns, run.stopped_ns), during=during)
-            yield fact if fact and episode.injected_ns is not None else never
+        observed = Observed(run.injections, writes, recording.statuses)
+        for precondition, injection, during, until_ns in sorted(due, key=lambda each: each[-1]):
+            never = Fact(that=precondition.that, met=False, text=f"{_label(injection)} did not happen")
+            fact = establish(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
+            yield fact if fact and injection.injected_ns is not None else never
 
 
 def establish(
-    premise: Premise, episode: Episode, observed: Observed, until_ns: int, *, during: bool
+    precondition: Precondition, injection: Injection, observed: Observed, until_ns: int, *, during: bool
 ) -> Fact | None:
-    """Return the fact about a premise of an episode by a time. None if it refers to a step that did not happen."""
-    named = {each.name: each for each in observed.episodes if each.injected_ns is not None}
-    if any(name not in named for name in premise.names):
+    """Return the fact about a precondition of an injection by a time. None if it refers to a step that did not happen."""
+    named = {each.name: each for each in observed.injections if each.injected_ns is not None}
+    if any(name not in named for name in precondition.names):
         return None
-    origin = named[name] if (name := premise.after or premise.since) else episode
+    origin = named[name] if (name := precondition.after or precondition.since) else injection
     from_ns: int | None = 0
-    when = "before the first step" if episode.id == 0 else f"before {_label(episode)}"
-    if premise.after:
+    when = "before the first step" if injection.id == 0 else f"before {_label(injection)}"
+    if precondition.after:
         from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
-    elif premise.since or during:
+    elif precondition.since or during:
         from_ns, when = origin.struck_ns, f"after {_label(origin)} had struck"
     if from_ns is None:
         return None
-    nodes = named[premise.of].aimed_at if premise.of else ()
-    return _CLAIMS[premise.that](_Window(premise, episode, observed, nodes, from_ns, until_ns, when))
+    nodes = named[precondition.of].aimed_at if precondition.of else ()
+    return _CLAIMS[precondition.that](
+        _Window(precondition, injection, observed, nodes, from_ns, until_ns, when)
+    )
 
 
 @dataclass(frozen=True)
 class _Window:
-    """The time that a premise is about, and the `nodes` that it names. `when` describes that time."""
+    """The time that a precondition is about, and the `nodes` that it names. `when` describes that time."""
 
-    premise: Premise
-    episode: Episode
+    precondition: Precondition
+    injection: Injection
     observed: Observed
     nodes: tuple[str, ...]
     from_ns: int
@@ -148,11 +155,13 @@ class _Window:
         return round(max(0, at_ns - self.from_ns) / 1e9, 3)
 
     def fact(self, text: str, *, met: bool) -> Fact:
-        return Fact(that=self.premise.that, met=met, text=text)
+        return Fact(that=self.precondition.that, met=met, text=text)
 
     def counted(self, text: str, count: int) -> Fact:
-        met = count >= self.premise.count
-        return self.fact(text if met or not count else f"{text}, but it takes {self.premise.count}", met=met)
+        met = count >= self.precondition.count
+        return self.fact(
+            text if met or not count else f"{text}, but it takes {self.precondition.count}", met=met
+        )
 
 
 def _acknowledged(window: _Window) -> Fact:
@@ -161,9 +170,9 @@ def _acknowledged(window: _Window) -> Fact:
 
 
 def _writing(window: _Window) -> Fact:
-    since_ns = window.until_ns - window.premise.seconds * 1e9
+    since_ns = window.until_ns - window.precondition.seconds * 1e9
     count = sum(window.end_ns(write) >= since_ns for write in window.acknowledged())
-    last = f"in the last {window.premise.seconds:g} s before {_label(window.episode)}"
+    last = f"in the last {window.precondition.seconds:g} s before {_label(window.injection)}"
     return window.counted(f"{window.who} acknowledged {plural(count, 'write')} {last}", count)
 
 
@@ -189,7 +198,7 @@ def _tried(window: _Window) -> Fact:
         return window.fact(f"no client wrote to {window.who} {window.when}", met=False)
     first_ns = max(window.from_ns, min(write.call_ns for write in writes))
     waited_s = (max(map(window.end_ns, writes)) - first_ns) / 1e9
-    met = waited_s >= window.premise.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
+    met = waited_s >= window.precondition.seconds and waited_s >= BLOCKED_LATENCIES * _usual_latency_s(window)
     gave_up_s, stepped_down_s, did = None, _stepped_down_s(window), "acknowledged none"
     if acknowledged := window.acknowledged():
         gave_up_s = window.seconds(min(map(window.end_ns, acknowledged)))
@@ -198,8 +207,8 @@ def _tried(window: _Window) -> Fact:
         did += f", and stepped down after {stepped_down_s:.1f} s"
     tried = f"clients tried {plural(len(writes), 'write')} for {waited_s:.1f} s"
     return Fact(
-        that=Claim.TRIED,
-        met=met or len(acknowledged) >= window.premise.count or stepped_down_s is not None,
+        that=PreconditionKind.TRIED,
+        met=met or len(acknowledged) >= window.precondition.count or stepped_down_s is not None,
         text=f"{tried} {window.when}; {window.who} {did}",
         waited_s=round(waited_s, 3),
         gave_up_s=gave_up_s,
@@ -208,7 +217,7 @@ def _tried(window: _Window) -> Fact:
 
 
 def _usual_latency_s(window: _Window) -> float:
-    calm_ns = min(each.from_ns for each in (*window.observed.episodes, window.episode))
+    calm_ns = min(each.from_ns for each in (*window.observed.injections, window.injection))
     latencies = [
         write.return_ns - write.call_ns
         for write in window.observed.writes
@@ -226,7 +235,7 @@ def _stepped_down_s(window: _Window) -> float | None:
 
 
 def _returned(window: _Window) -> Fact:
-    for each in window.observed.episodes:
+    for each in window.observed.injections:
         wiped = each.has_effect(Effect.DISK_LOST) and each.from_ns <= window.until_ns
         if wiped and set(each.targets).intersection(window.nodes):
             return window.fact(f"{window.who} came back without its disk", met=False)
@@ -237,11 +246,11 @@ def _returned(window: _Window) -> Fact:
 
 def _ran(window: _Window) -> Fact:
     """A server's timeouts begin only when it has started, and its first answer shows that."""
-    wanted_s, took_s = window.premise.seconds, window.seconds(window.until_ns)
+    wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
         return window.fact(text, met=took_s >= wanted_s + max(SILENT_START_S, wanted_s))
-    met = window.up_s() >= wanted_s or len(window.acknowledged()) >= window.premise.count
+    met = window.up_s() >= wanted_s or len(window.acknowledged()) >= window.precondition.count
     return window.fact(f"{window.who} answered for {window.up_s():.1f} s {window.when}", met=met)
 
 
@@ -260,48 +269,48 @@ def _rebuilding(window: _Window) -> Fact:
     """Many servers are silent until their copy is whole, so `seconds` of silence count as copying."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
-        return window.fact(f"{window.who} had its data back before {_label(window.episode)}", met=False)
+        return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster, so its copy had not begun", met=False)
     state = "still lacked data that it had before" if had and window.answers else "had shown no whole copy"
     text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
-    return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.premise.seconds)
+    return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 
 
 def _struck(window: _Window) -> Fact:
-    episode = window.episode
-    struck = episode.targets if episode.injection_proven else ()
-    if missed := ", ".join(node for node in episode.aimed_at if node not in struck):
-        return window.fact(f"nothing shows that the server on {missed} met the {episode.fault}", met=False)
-    text = f"the {episode.fault} struck the {'servers' if struck[1:] else 'server'} on {', '.join(struck)}"
+    injection = window.injection
+    struck = injection.targets if injection.injection_proven else ()
+    if missed := ", ".join(node for node in injection.aimed_at if node not in struck):
+        return window.fact(f"nothing shows that the server on {missed} met the {injection.fault}", met=False)
+    text = f"the {injection.fault} struck the {'servers' if struck[1:] else 'server'} on {', '.join(struck)}"
     return window.counted(text, len(struck))
 
 
 def _needed_room(window: _Window) -> Fact:
-    nodes, count = ", ".join(window.episode.aimed_at), len(window.acknowledged())
-    if window.episode.idle and count >= window.premise.count:
+    nodes, count = ", ".join(window.injection.aimed_at), len(window.acknowledged())
+    if window.injection.idle and count >= window.precondition.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
         return replace(window.fact(text, met=False), applies=False)
-    if window.episode.injection_proven and not window.episode.spared:
+    if window.injection.injection_proven and not window.injection.spared:
         return window.fact(f"{nodes} needed room on its full disk", met=True)
     return _struck(window)
 
 
-def _label(episode: Episode) -> str:
-    if episode.has_effect(Effect.SWITCHED_OVER):
-        return f"the switchover to {', '.join(episode.targets)}"
-    return f"the {episode.fault} of {', '.join(episode.aimed_at)}".removesuffix(" of ")
+def _label(injection: Injection) -> str:
+    if injection.has_effect(Effect.SWITCHED_OVER):
+        return f"the switchover to {', '.join(injection.targets)}"
+    return f"the {injection.fault} of {', '.join(injection.aimed_at)}".removesuffix(" of ")
 
 
-_CLAIMS: Mapping[Claim, Callable[[_Window], Fact]] = {
-    Claim.ACKNOWLEDGED: _acknowledged,
-    Claim.WRITING: _writing,
-    Claim.TRIED: _tried,
-    Claim.SUCCESSOR: _successor,
-    Claim.RETURNED: _returned,
-    Claim.RAN: _ran,
-    Claim.CAUGHT_UP: _caught_up,
-    Claim.REBUILDING: _rebuilding,
-    Claim.STRUCK: _struck,
-    Claim.NEEDED_ROOM: _needed_room,
+_CLAIMS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
+    PreconditionKind.ACKNOWLEDGED: _acknowledged,
+    PreconditionKind.WRITING: _writing,
+    PreconditionKind.TRIED: _tried,
+    PreconditionKind.SUCCESSOR: _successor,
+    PreconditionKind.RETURNED: _returned,
+    PreconditionKind.RAN: _ran,
+    PreconditionKind.CAUGHT_UP: _caught_up,
+    PreconditionKind.REBUILDING: _rebuilding,
+    PreconditionKind.STRUCK: _struck,
+    PreconditionKind.NEEDED_ROOM: _needed_room,
 }

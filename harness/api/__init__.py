@@ -1,4 +1,4 @@
-"""The public interface of Acked: everything that a plug-in imports.
+"""The public interface of Acked: everything that a plugin imports.
 
     from harness.api import Machine, NodeError, Reply
 
@@ -41,18 +41,18 @@ from harness.api.checker import (
     CheckResult,
     Diagnosis,
     Expectation,
+    ExplanationStep,
     Finding,
     Limits,
     RecordedRun,
-    StoryStep,
     broken,
     decisive,
-    doubt,
+    inconclusive_finding,
+    inconclusive_result,
     met,
-    not_judged,
+    not_applicable,
     not_shown,
     result_of,
-    undecided,
     violation,
 )
 from harness.api.clients import ClientProgram
@@ -61,10 +61,10 @@ from harness.api.configuration import (
     Configuration,
     Copy,
     Deployment,
+    Fix,
     MeasuredCopy,
     Measurement,
     Procedure,
-    Remedy,
     Risk,
     ServerSetting,
 )
@@ -73,10 +73,10 @@ from harness.api.contract import (
     CopyRules,
     Failover,
     FailoverRules,
+    Guarantee,
     IsolationLevel,
     Mode,
     Permit,
-    Promise,
     ReadRules,
     Reads,
     Visibility,
@@ -99,23 +99,23 @@ from harness.api.events import (
 )
 from harness.api.fault import Fault, Pin, World
 from harness.api.generator import Blocked, Context, Generator, Step, Wait, stateful
-from harness.api.injection import Effect, Episode, Proof, Stall, idle
+from harness.api.injection import Effect, Evidence, Injection, Stall, idle
 from harness.api.machine import (
     CLIENTS,
-    Ability,
+    Capability,
     Check,
     ClockSample,
     Cluster,
     ClusterConfig,
     Completed,
-    Death,
     Elsewhere,
     Link,
     Machine,
     OwnFiles,
     OwnTime,
     Process,
-    UserFolders,
+    UnexpectedExit,
+    UserDirectories,
     Watched,
 )
 from harness.api.observer import StatusSample

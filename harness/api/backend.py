@@ -86,11 +86,11 @@ class Backend(Plugin):
         May continue in a child process while the caller becomes its supervisor and exits with its status.
         """
 
-    def refuse_folder(self, folder: Path) -> None:
-        """Raise UsageError for a folder that the machines can't see. The folder may not exist yet."""
+    def refuse_directory(self, directory: Path) -> None:
+        """Raise UsageError for a directory that the machines can't see. The directory may not exist yet."""
 
-    def probe_host(self, folder: Path) -> Sequence[Check]:
-        """Check this host, for `acked doctor` and before a batch. The empty `folder` lies beside the runs."""
+    def probe_host(self, directory: Path) -> Sequence[Check]:
+        """Check this host, for `acked doctor` and before a batch. The empty `directory` lies beside the runs."""
         return ()
 
     def default_matrix(self) -> DefaultMatrix | None:

@@ -1,8 +1,8 @@
-"""Optional abilities of a machine: control of its processes, its power and its clocks.
+"""Optional capabilities of a machine: control of its processes, its power and its clocks.
 
-Optional abilities of a machine's disk.
+Optional capabilities of a machine's disk.
 
-Optional abilities of a cluster's network. A `Link` is one direction, and counts never include probes.
+Optional capabilities of a cluster's network. A `Link` is one direction, and counts never include probes.
 """
 
 import enum

@@ -18,24 +18,24 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from harness.api.contract import Contract, Promise
+from harness.api.contract import Contract, Guarantee
 from harness.api.events import NodeEvent
-from harness.api.injection import Effect, Episode
-from harness.api.machine import Death
+from harness.api.injection import Effect, Injection
+from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Inspection
 from harness.api.workload import Workload
 from harness.errors import SettingError
 from harness.history.history import History, Whole
 from harness.plugins import Plugin
-from harness.verdict import NOT_JUDGED, Verdict, merge
+from harness.verdict import NOT_APPLICABLE, Verdict, merge
 
 
-class StoryStep(Struct, frozen=True):
-    """One step of a short story. `at_ns` is None if the step has no time, or if its text includes the time.
+class ExplanationStep(Struct, frozen=True):
+    """One step of a short explanation. `at_ns` is None if the step has no time, or if its text includes the time.
 
-    The promise broke at the `decisive` step. Only a step that tells one defect from another has a `kind`: a few
-    words joined by hyphens, without node names, keys or times. The kinds of a story are its *shape*.
+    The guarantee broke at the `decisive` step. Only a step that tells one defect from another has a `kind`: a few
+    words joined by hyphens, without node names, keys or times. The kinds of an explanation are its *shape*.
     """
 
     at_ns: Whole | None
@@ -53,14 +53,14 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """A headline for all these findings."""
     sentence: str = ""
     """The cause, as far as the evidence shows it."""
-    steps: tuple[StoryStep, ...] = ()
-    episodes: tuple[int, ...] = ()
+    steps: tuple[ExplanationStep, ...] = ()
+    injections: tuple[int, ...] = ()
     operations: Sequence[int] = ()
     """The ids of the operations that went wrong. The steps are about the first."""
     lost: bool = False
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
-    """When the loss of the first write became certain. That may be long after the promise broke."""
+    """When the loss of the first write became certain. That may be long after the guarantee broke."""
     follows: tuple[str, ...] = ()
     """The causes that would explain these findings, each as "checker", "checker/clause" or a whole key."""
     through: Sequence[Sequence[int]] = ()
@@ -72,12 +72,12 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """Replaces the title under another cause: a count, and what follows it in the singular and the plural."""
 
 
-def decisive(at_ns: int | None, text: str, kind: str = "") -> StoryStep:
-    """Return the step at which the promise broke."""
-    return StoryStep(at_ns, text, kind, decisive=True)
+def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
+    """Return the step at which the guarantee broke."""
+    return ExplanationStep(at_ns, text, kind, decisive=True)
 
 
-def in_order(steps: Iterable[StoryStep]) -> tuple[StoryStep, ...]:
+def in_order(steps: Iterable[ExplanationStep]) -> tuple[ExplanationStep, ...]:
     """Sort steps by time. Steps without a time come last."""
     return tuple(sorted(steps, key=lambda step: (step.at_ns is None, step.at_ns or 0)))
 
@@ -101,12 +101,12 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     contract: Contract
     history: History
     workload: Workload
-    episodes: Sequence[Episode]
+    injections: Sequence[Injection]
     events: Sequence[NodeEvent]
     """The nodes' reports, by time. Empty unless the system `reports`."""
     reports: bool
     """The system reports, and all its reports were recorded."""
-    survivor: str | None
+    final_primary: str | None
     """The primary after the last heal, whose final state counts as the surviving history.
 
     None if there was no primary, or if another node took over during the final reads.
@@ -141,7 +141,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """What the system's own tool found in the files of each node at the end."""
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
-    deaths: tuple[Death, ...] = ()
+    unexpected_exits: tuple[UnexpectedExit, ...] = ()
     """The system's processes that ended without a fault."""
     strangers: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
@@ -151,8 +151,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The shortest of the system's timeouts."""
     impossible: Mapping[Effect, str] = {}
     """The effects of the steps that were left out, each with the reason why these machines can't cause it."""
-    promise: Promise | None = None
-    """With a promise, the contract excuses no loss."""
+    guarantee: Guarantee | None = None
+    """With a guarantee, the contract excuses no loss."""
     limits: Limits = Limits()
 
     def derived(self, make: "Callable[[RecordedRun], T]") -> T:
@@ -167,10 +167,10 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
         return {}
 
     @property
-    def rescue(self) -> Episode | None:
+    def rescue(self) -> Injection | None:
         """The runbook's promotion at the end of the run, or None if no operator was needed."""
         return next(
-            (each for each in self.episodes if each.compared and each.from_ns >= self.final_cut_ns), None
+            (each for each in self.injections if each.compared and each.from_ns >= self.final_cut_ns), None
         )
 
     @property
@@ -180,7 +180,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
 
 
 class Finding(Struct, frozen=True, kw_only=True):
-    """One thing that a checker found: a title, and the lines of its story, oldest first."""
+    """One thing that a checker found: a title, and the lines of its explanation, oldest first."""
 
     verdict: Verdict
     title: str
@@ -192,7 +192,7 @@ class Finding(Struct, frozen=True, kw_only=True):
 class CheckResult(Struct, frozen=True, kw_only=True):
     """A checker's conclusion.
 
-    `figures` are named numbers for tables, with times in seconds (`…_s`). `anomalies` uses the names from the
+    `statistics` are named numbers for tables, with times in seconds (`…_s`). `anomalies` uses the names from the
     literature. `applies` is False if the checker found nothing to judge, and then the summary says why.
     """
 
@@ -200,34 +200,36 @@ class CheckResult(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     summary: str
     findings: tuple[Finding, ...] = ()
-    figures: Mapping[str, Any] = {}
+    statistics: Mapping[str, Any] = {}
     anomalies: tuple[str, ...] = ()
     applies: bool = True
 
     @property
     def outcome(self) -> str:
-        """The word to show: the verdict, or "not judged" for a pass that judged nothing."""
-        return NOT_JUDGED if self.verdict is Verdict.PASSED and not self.applies else self.verdict
+        """The word to show: the verdict, or "not applicable" for a pass that judged nothing."""
+        return NOT_APPLICABLE if self.verdict is Verdict.PASSED and not self.applies else self.verdict
 
 
 def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET) -> Finding:
-    """Return a finding that proves a broken promise."""
+    """Return a finding that proves a broken guarantee."""
     return Finding(verdict=Verdict.FAILED, title=title, lines=lines, diagnosis=diagnosis)
 
 
-def doubt(title: str, *lines: str) -> Finding:
+def inconclusive_finding(title: str, *lines: str) -> Finding:
     """Return a finding that makes the check inconclusive."""
     return Finding(verdict=Verdict.INCONCLUSIVE, title=title, lines=lines)
 
 
-def undecided(checker: str, why: str) -> CheckResult:
+def inconclusive_result(checker: str, why: str) -> CheckResult:
     """Return an inconclusive result with one reason."""
-    return result_of(checker, why, [doubt(why)])
+    return result_of(checker, why, [inconclusive_finding(why)])
 
 
-def not_judged(checker: str, why: str) -> CheckResult:
+def not_applicable(checker: str, why: str) -> CheckResult:
     """Return the result of a checker that does not apply. It neither accuses nor proves anything."""
-    return CheckResult(checker=checker, verdict=Verdict.PASSED, summary=f"not judged: {why}", applies=False)
+    return CheckResult(
+        checker=checker, verdict=Verdict.PASSED, summary=f"not applicable: {why}", applies=False
+    )
 
 
 def result_of(checker: str, summary: str, findings: Iterable[Finding] = (), **fields: Any) -> CheckResult:
@@ -271,18 +273,18 @@ class Answer(Struct, frozen=True, kw_only=True):
     verdict: Verdict
     seen: str
     lines: tuple[str, ...] = ()
-    figures: Mapping[str, float] = {}
+    statistics: Mapping[str, float] = {}
     diagnosis: Diagnosis | None = None
     """The cause, if the expectation knows more than `seen` and `lines` say."""
 
 
 @runtime_checkable
-class OfEpisode(Protocol):
-    """A parsed value that refers to one episode."""
+class OfInjection(Protocol):
+    """A parsed value that refers to one injection."""
 
     @property
-    def episode(self) -> str:
-        """The `as` name or the fault of the episode. The scenario parser refuses an unknown name."""
+    def injection(self) -> str:
+        """The `as` name or the fault of the injection. The scenario parser refuses an unknown name."""
 
 
 class Expectation(Struct, frozen=True, kw_only=True):
@@ -296,24 +298,24 @@ class Expectation(Struct, frozen=True, kw_only=True):
     answer: Callable[[Any, RecordedRun, Results], Answer]
 
 
-def met(seen: str, *lines: str, **figures: float) -> Answer:
+def met(seen: str, *lines: str, **statistics: float) -> Answer:
     """Return the answer for an expectation that was met."""
-    return Answer(verdict=Verdict.PASSED, seen=seen, lines=lines, figures=figures)
+    return Answer(verdict=Verdict.PASSED, seen=seen, lines=lines, statistics=statistics)
 
 
-def not_shown(seen: str, *lines: str, **figures: float) -> Answer:
+def not_shown(seen: str, *lines: str, **statistics: float) -> Answer:
     """Return the answer for a run that did not produce the expected situation, and so proves nothing."""
-    return Answer(verdict=Verdict.INCONCLUSIVE, seen=seen, lines=lines, figures=figures)
+    return Answer(verdict=Verdict.INCONCLUSIVE, seen=seen, lines=lines, statistics=statistics)
 
 
-def broken(seen: str, *lines: str, **figures: float) -> Answer:
-    """Return the answer for a broken promise."""
-    return Answer(verdict=Verdict.FAILED, seen=seen, lines=lines, figures=figures)
+def broken(seen: str, *lines: str, **statistics: float) -> Answer:
+    """Return the answer for a broken guarantee."""
+    return Answer(verdict=Verdict.FAILED, seen=seen, lines=lines, statistics=statistics)
 
 
 def why(run: RecordedRun) -> str | None:
     """Return a sentence that names the faults without declared effects, or None if there are none."""
-    names = [f"{episode.fault} (episode {episode.id})" for episode in _undeclared(run)]
+    names = [f"{injection.fault} (injection {injection.id})" for injection in _undeclared(run)]
     return f"no effects are declared for {', '.join(names)}, which may have done anything" if names else None
 
 
@@ -322,11 +324,11 @@ def at_worst(run: RecordedRun) -> RecordedRun:
     silent = _undeclared(run)
     return replace(
         run,
-        episodes=tuple(
+        injections=tuple(
             replace(each, effects=tuple(Effect), targets=each.targets or run.contract.nodes)
             if each in silent
             else each
-            for each in run.episodes
+            for each in run.injections
         ),
     )
 
@@ -348,8 +350,10 @@ def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: Re
 def _doubted(finding: Finding, blamed: Collection[str], reason: str) -> Finding:
     if finding.verdict is not Verdict.FAILED or finding.title in blamed:
         return finding
-    return doubt(finding.title, *finding.lines, reason)
+    return inconclusive_finding(finding.title, *finding.lines, reason)
 
 
-def _undeclared(run: RecordedRun) -> tuple[Episode, ...]:
-    return tuple(episode for episode in run.episodes if episode.effects is None and not episode.idle)
+def _undeclared(run: RecordedRun) -> tuple[Injection, ...]:
+    return tuple(
+        injection for injection in run.injections if injection.effects is None and not injection.idle
+    )

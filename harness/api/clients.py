@@ -198,7 +198,7 @@ class _Running:
         try:
             while (line := await self._process.stdout.readline()).endswith(b"\n"):
                 for answer in self._answers(line):
-                    waiting = self._waiting.get(answer.id)  # gone after a time-out
+                    waiting = self._waiting.get(answer.id)  # gone after a timeout
                     if waiting is not None and not waiting.done():
                         waiting.set_result(answer)
         except ValueError:

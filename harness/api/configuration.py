@@ -7,7 +7,7 @@
    answers.
 4. `risks` explains each loss, and proposes the changes that Acked then tries.
 
-What the probe has measured: the copies for which an acknowledgement waits, beside those that are promised.
+What the probe has measured: the copies for which an acknowledgement waits, beside those that are guaranteed.
 """
 
 import enum
@@ -30,15 +30,15 @@ class Copy(enum.StrEnum):
 class MeasuredCopy(Struct, frozen=True, kw_only=True):
     """One kind of copy, which `nodes` nodes can have.
 
-    The contract promises `promised` such copies, and an acknowledgement waited for `measured`. `promise` and
+    The contract guarantees `guaranteed` such copies, and an acknowledgement waited for `measured`. `guarantee` and
     `behaviour` say the same in words. `evidence` counts the writes, or says why nothing was measured.
     The `state` is "missed" if the run should have measured the copy, and "impossible" if its machines can't.
     """
 
     copy: Copy
     nodes: int
-    promised: int
-    promise: str
+    guaranteed: int
+    guarantee: str
     state: Literal["kept", "broken", "missed", "impossible"] = "missed"
     measured: int | None = None
     behaviour: str = "not measured"
@@ -57,13 +57,13 @@ class Measurement(Struct, frozen=True, kw_only=True):
 
     @property
     def broken(self) -> frozenset[Copy]:
-        """The copies of which there were fewer than promised."""
+        """The copies of which there were fewer than guaranteed."""
         return frozenset(each.copy for each in self.copies if each.state == "broken")
 
     @property
     def exceeds(self) -> bool:
-        """Whether an acknowledgement waited for more than is promised."""
-        return any((each.measured or 0) > each.promised for each in self.copies)
+        """Whether an acknowledgement waited for more than is guaranteed."""
+        return any((each.measured or 0) > each.guaranteed for each in self.copies)
 
     @property
     def conclusion(self) -> str:
@@ -71,14 +71,14 @@ class Measurement(Struct, frozen=True, kw_only=True):
         if self.behaves_as and self.exceeds:
             return f"seems to behave as {self.behaves_as}"
         if self.behaves_as:
-            return f"behaves as {self.behaves_as}" + ", with fewer copies than promised" * bool(self.broken)
+            return f"behaves as {self.behaves_as}" + ", with fewer copies than guaranteed" * bool(self.broken)
         if Copy.PRIMARY_DISK in self.broken:
-            return "waits for less than any mode promises"
+            return "waits for less than any mode guarantees"
         some = any(each.measured is not None for each in self.copies)
         return "was measured only in part" if some else "was not measured"
 
 
-Remedy = Mapping[str, str | int | bool]
+Fix = Mapping[str, str | int | bool]
 """New values for a scenario's settings, by paths such as `parameters.fsync`."""
 
 
@@ -145,10 +145,10 @@ class Risk(Struct, frozen=True, kw_only=True):
     first line of a server's log that matches the pattern `log`. That line also blames the setting for any other
     violation, unless it is `routine`. A risk that no run has shown is listed under "Not tested", with the
     `known_issue` of `acked run` that shows it. A risk with a `log` and no `fault_scenarios` is named only where
-    its line appears. Acked also blames the setting if the probe finds that a promised copy is missing which the
+    its line appears. Acked also blames the setting if the probe finds that a guaranteed copy is missing which the
     setting `skips`.
 
-    `remedy` is empty if no setting helps. Acked adds the remedies of the risks that appear once it is in place.
+    `fix` is empty if no setting helps. Acked adds the fixes of the risks that appear once it is in place.
     """
 
     effect: str
@@ -157,13 +157,13 @@ class Risk(Struct, frozen=True, kw_only=True):
     skips: tuple[Copy, ...] = ()
     log: str = ""
     routine: bool = False
-    remedy: Remedy = {}
+    fix: Fix = {}
     known_issue: str = ""
     source: str = ""
 
 
 class Procedure(Struct, frozen=True, kw_only=True):
-    """How an operator applies a remedy to running servers that have data.
+    """How an operator applies a fix to running servers that have data.
 
     Each of the `steps` is a sentence that names the nodes, followed by the lines to type. `afterwards` says what
     then blocks or fails. Acked puts both as `#` comments above `text`, into a file with that `suffix`.

@@ -1,7 +1,7 @@
-"""What each mode promises, as data. Every verdict on durability rests on this table.
+"""What each mode guarantees, as data. Every verdict on durability rests on this table.
 
 A run has one `Contract`, which the system derives from its mode and settings. `enough` decides whether an
-acknowledged write had the promised copies. `permits` lists the events that excuse a loss. `elects` decides
+acknowledged write had the guaranteed copies. `permits` lists the events that excuse a loss. `elects` decides
 whether a cluster must recover without an operator.
 """
 
@@ -13,13 +13,13 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness.api.events import Medium
-from harness.api.injection import Effect, Episode
+from harness.api.injection import Effect, Injection
 
 IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
     Meta(description="the isolation level of transactions"),
 ]
-"""The setting `isolation`. `ReadRules.isolation` says which model a system promises at that level."""
+"""The setting `isolation`. `ReadRules.isolation` says which model a system guarantees at that level."""
 
 
 class Mode(enum.StrEnum):
@@ -51,7 +51,7 @@ class Failover(enum.StrEnum):
 
 
 class Reads(enum.StrEnum):
-    """What a read promises to show."""
+    """What a read guarantees to show."""
 
     LINEARIZABLE = "linearizable"
     """Every write acknowledged before the read began, and no write that is later lost."""
@@ -63,7 +63,7 @@ class Reads(enum.StrEnum):
     """Any earlier state."""
 
 
-class Promise(enum.StrEnum):
+class Guarantee(enum.StrEnum):
     """What users believe of a system beyond its contract. A scenario can hold the system to it."""
 
     NO_LOSS = "no acknowledged write is lost"
@@ -191,7 +191,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     """What reads and transactions may return."""
     permits: tuple[Permit, ...]
     """The events after which the loss of an acknowledged write is permitted."""
-    promise: str
+    guarantee: str
     """The text that completes the sentence "An acknowledged write is ..." in reports."""
 
     def with_copies(self, **changes: object) -> "Contract":
@@ -206,12 +206,12 @@ class Contract(Struct, frozen=True, kw_only=True):
         """Return a contract in which the given fields of `ReadRules` are changed."""
         return replace(self, reads=replace(self.reads, **changes))
 
-    def under(self, episodes: Iterable[Episode]) -> "Contract":
+    def under(self, injections: Iterable[Injection]) -> "Contract":
         """Return the contract that applies in a run with these faults."""
         hindering = (
             (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.failover.fenced_by_supervisor else ()
         )
-        unfenced = any(each.has_effect(Effect.UNFENCED, *hindering) for each in episodes)
+        unfenced = any(each.has_effect(Effect.UNFENCED, *hindering) for each in injections)
         return self.with_reads(stale_reads=True) if unfenced else self
 
     @property
@@ -230,7 +230,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def primary_reads(self) -> Reads:
-        """The promise for reads from the primary.
+        """The guarantee for reads from the primary.
 
         Manual failover has no leases, so a replaced primary may keep answering. In `async`, a failover may lose a
         write that a read has shown.
@@ -243,7 +243,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def replica_reads(self) -> Reads:
-        """The promise for reads from a replica. Only a primary with a lease can bound the replica's lag."""
+        """The guarantee for reads from a replica. Only a primary with a lease can bound the replica's lag."""
         return Reads.STALE if self.primary_reads is Reads.STALE else Reads.BOUNDED
 
     @property
@@ -283,7 +283,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def meets_holders(self, logs: Collection[str]) -> bool:
-        """Return whether the whole logs of these replicas include every write that was promised a replica."""
+        """Return whether the whole logs of these replicas include every write that was guaranteed a replica."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
         return len(logs) >= (self._logs if self.copies.count > 1 else 1)
@@ -299,7 +299,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:
-        """Return whether these copies keep the promise for a write that is not degraded."""
+        """Return whether these copies keep the guarantee for a write that is not degraded."""
         held = set(on_disk)
         if self.copies.replica_storage is Medium.MEMORY:
             held |= set(in_memory)
@@ -338,28 +338,28 @@ def contract_for(
     match mode:
         case Mode.ASYNC:
             copies, required_nodes, permits = 1, (), (Permit.FAILOVER_SUFFIX, Permit.PRIMARY_DISK_LOST)
-            promise = "on the primary's own disk"
+            guarantee = "on the primary's own disk"
         case Mode.SEMI_SYNC:
             copies, required_nodes, permits = k + 1, (), (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on the disks of the primary and any {k} of its replicas"
+            guarantee = f"on the disks of the primary and any {k} of its replicas"
         case Mode.SEMI_SYNC_MEMORY:
             copies, required_nodes = k + 1, ()
             permits = (Permit.HOLDERS_DISKS_LOST, Permit.UNFLUSHED_COPIES_LOST)
             if gives_up:
                 permits = (*permits, Permit.GAVE_UP_ON_PRIMARY)
-            promise = f"on the primary's disk and in the page cache of any {k} of its replicas"
+            guarantee = f"on the primary's disk and in the page cache of any {k} of its replicas"
         case Mode.SYNC:
             required_nodes = required_nodes or nodes
             copies, permits = len(required_nodes), (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on the disks of the primary and of the whole sync set ({', '.join(required_nodes)})"
+            guarantee = f"on the disks of the primary and of the whole sync set ({', '.join(required_nodes)})"
         case Mode.QUORUM:
             copies, required_nodes, permits = len(nodes) // 2 + 1, (), (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on the disks of a majority ({copies} of {len(nodes)})"
-            promise += "" if any_majority else ", the primary's included"
+            guarantee = f"on the disks of a majority ({copies} of {len(nodes)})"
+            guarantee += "" if any_majority else ", the primary's included"
         case Mode.HYBRID:
             required_nodes = required_nodes or nodes[:2]
             copies, permits = 2, (Permit.HOLDERS_DISKS_LOST,)
-            promise = f"on both disks of the pair ({', '.join(required_nodes)})"
+            guarantee = f"on both disks of the pair ({', '.join(required_nodes)})"
     if lossy_switchover:
         permits = (*permits, Permit.SWITCHOVER_SUFFIX)
     return Contract(
@@ -375,5 +375,5 @@ def contract_for(
         failover=FailoverRules(kind=failover),
         reads=ReadRules(visibility=visibility),
         permits=(*permits, Permit.OPERATOR_PROMOTED_NON_HOLDER),
-        promise=promise,
+        guarantee=guarantee,
     )

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
-from harness.api.injection import Effect, Proof
-from harness.api.machine import Ability, Cluster, Machine
+from harness.api.injection import Effect, Evidence
+from harness.api.machine import Capability, Cluster, Machine
 from harness.api.options import Options
 from harness.api.planning import Column, FuzzSpec
 from harness.api.system import System
@@ -62,14 +62,14 @@ class World(Protocol):
 
 
 class Fault(Plugin):
-    """The base class of faults. Each episode has its own instance.
+    """The base class of faults. Each injection has its own instance.
 
     The engine calls `heal` even if `inject` failed or was cancelled, and may call it more than once.
     """
 
     entry_point_group = "acked.faults"
 
-    needs: tuple[Ability, ...] = ()
+    needs: tuple[Capability, ...] = ()
     """What the fault requires: protocols of the machines or the network, or optional methods of `System`."""
 
     effects: Collection[Effect] | None = None
@@ -79,27 +79,27 @@ class Fault(Plugin):
     """
 
     untold: Collection[str] = ("seed", "within_s")
-    """The options that only steer Acked. Stories leave them out."""
+    """The options that only steer Acked. Explanations leave them out."""
 
     in_fuzzing: FuzzSpec | None = None
     """On the class: how `acked fuzz` draws the fault."""
 
     in_matrix: Column | None = None
-    """On the class: the fault's cells in `acked verify --fault`."""
+    """On the class: the fault's test cases in `acked verify --fault`."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         """Take the options from the scenario, or raise SettingError. By default there are none."""
         Options.read(options)
 
     @abstractmethod
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Inject the fault, and return observations made from outside the injector."""
 
     @abstractmethod
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Undo the fault, and return observations that confirm the heal."""
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Return proofs that are available only just before the heal, such as a count of dropped packets."""
         return ()
 
@@ -119,7 +119,7 @@ class Fault(Plugin):
 
     @cached_property
     def key(self) -> str:
-        """The name by which an injector keeps this episode apart from overlapping ones."""
+        """The name by which an injector keeps this injection apart from overlapping ones."""
         return f"{type(self).__name__} {id(self)}"
 
 

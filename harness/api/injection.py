@@ -1,4 +1,4 @@
-"""An episode is one fault from injection to heal, with its effects and the evidence that it worked."""
+"""An injection is one fault from injection to heal, with its effects and the evidence that it worked."""
 
 import enum
 from collections.abc import Iterable
@@ -72,7 +72,7 @@ class Stall(Struct, frozen=True, kw_only=True):
     caveat: str = ""
 
 
-class Proof(Struct, frozen=True, kw_only=True):
+class Evidence(Struct, frozen=True, kw_only=True):
     """One observation made from outside the injector.
 
     `what` describes the observation in one line, such as "412 packets dropped n1 -> n2". `shown` means that it
@@ -87,19 +87,19 @@ class Proof(Struct, frozen=True, kw_only=True):
     node: str | None = None
     cut: tuple[tuple[str, str], ...] = ()
     remark: str = ""
-    """What the story of a loss adds to this fault, such as who carried it out."""
+    """What the explanation of a loss adds to this fault, such as who carried it out."""
     observed_ms: int = 0
     """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
     stall: Stall | None = None
     """How long the disk of `node` stalled its flushes."""
 
 
-def idle(what: str, node: str | None = None) -> Proof:
+def idle(what: str, node: str | None = None) -> Evidence:
     """Return a proof that the fault had no effect on `node`, or on any target."""
-    return Proof(what=what, shown=False, idle=True, node=node)
+    return Evidence(what=what, shown=False, idle=True, node=node)
 
 
-class Episode(Struct, frozen=True, kw_only=True):
+class Injection(Struct, frozen=True, kw_only=True):
     """A fault as it happened. Times are nanoseconds since the history's origin.
 
     The fault was possibly active from `from_ns` to `until_ns`, and certainly from `injected_ns` to `healing_ns`.
@@ -107,7 +107,7 @@ class Episode(Struct, frozen=True, kw_only=True):
 
     id: int
     name: str | None = None
-    """The name that the scenario gives the episode with `as`."""
+    """The name that the scenario gives the injection with `as`."""
     fault: str
     targets: tuple[str, ...]
     spared: tuple[str, ...] = ()
@@ -127,8 +127,8 @@ class Episode(Struct, frozen=True, kw_only=True):
     injected_ns: Whole | None = None
     healing_ns: Whole | None = None
     until_ns: Whole | None = None
-    injected: tuple[Proof, ...] = ()
-    healed: tuple[Proof, ...] = ()
+    injected: tuple[Evidence, ...] = ()
+    healed: tuple[Evidence, ...] = ()
     error: str | None = None
     compared: tuple[str, ...] = ()
     """Set only for a promotion by the runbook, which is not a fault: the nodes whose logs were compared."""
@@ -141,16 +141,16 @@ class Episode(Struct, frozen=True, kw_only=True):
     def flushes_stalled(self) -> dict[str, tuple[int, int]]:
         """For each node, the interval in which no flush could begin and finish. It may end before the heal."""
         return {
-            proof.node: (self.injected_ns, until_ns)
-            for proof in self.injected
-            if proof.shown and proof.node and proof.stall and self.injected_ns is not None
-            if (until_ns := self.from_ns + proof.stall.for_ns) > self.injected_ns
+            evidence.node: (self.injected_ns, until_ns)
+            for evidence in self.injected
+            if evidence.shown and evidence.node and evidence.stall and self.injected_ns is not None
+            if (until_ns := self.from_ns + evidence.stall.for_ns) > self.injected_ns
         }
 
     @property
     def struck_ns(self) -> int | None:
         """When the observations of the injection began, or None if the injection has not ended."""
-        observed_ms = max((proof.observed_ms for proof in self.injected), default=0)
+        observed_ms = max((evidence.observed_ms for evidence in self.injected), default=0)
         return None if self.injected_ns is None else self.injected_ns - observed_ms * 1_000_000
 
     @property
@@ -161,24 +161,24 @@ class Episode(Struct, frozen=True, kw_only=True):
     @property
     def idle(self) -> bool:
         """Whether the fault certainly had no effect on any node."""
-        return not self.targets and self._settled and any(proof.idle for proof in self.injected)
+        return not self.targets and self._settled and any(evidence.idle for evidence in self.injected)
 
     @property
     def injection_proven(self) -> bool:
         """Whether at least one proof of the injection is shown, and all others are shown or idle."""
-        return self._settled and not self.idle and any(proof.shown for proof in self.injected)
+        return self._settled and not self.idle and any(evidence.shown for evidence in self.injected)
 
     @property
     def _settled(self) -> bool:
-        return all(proof.shown or proof.idle for proof in self.injected)
+        return all(evidence.shown or evidence.idle for evidence in self.injected)
 
     @property
     def heal_proven(self) -> bool:
         """Whether the heal has at least one proof, and all its proofs are shown."""
-        return bool(self.healed) and all(proof.shown for proof in self.healed)
+        return bool(self.healed) and all(evidence.shown for evidence in self.healed)
 
 
-def only_planned_work(episodes: Iterable[Episode]) -> bool:
+def only_planned_work(injections: Iterable[Injection]) -> bool:
     """Return whether there were clean shutdowns or switchovers, and no other fault than a delay."""
-    acted = [each for each in episodes if not each.idle and each.effects != (Effect.SLOWED,)]
+    acted = [each for each in injections if not each.idle and each.effects != (Effect.SLOWED,)]
     return bool(acted) and all(each.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for each in acted)

@@ -1,7 +1,7 @@
 """The interface of machines and clusters.
 
-Every backend implements `Machine` and `Cluster`. Each optional ability is a separate protocol, which
-callers test with `isinstance`. `Cluster.missing` explains why an ability is unavailable.
+Every backend implements `Machine` and `Cluster`. Each optional capability is a separate protocol, which
+callers test with `isinstance`. `Cluster.missing` explains why a capability is unavailable.
 """
 
 import signal
@@ -19,9 +19,9 @@ CLIENTS = "clients"
 """The name of the harness's own end of the network."""
 
 MACHINE = "machine"
-"""The value of `Death.process` if the whole machine died."""
+"""The value of `UnexpectedExit.process` if the whole machine died."""
 
-Ability = Callable[..., object]
+Capability = Callable[..., object]
 """A protocol of machines or of their network, or an optional method such as `System.promote`."""
 
 Link = tuple[str, str]
@@ -34,11 +34,11 @@ OnMachineLine = Callable[[str, int, bytes], None]
 """Like OnLine, with the machine's name as the first argument."""
 
 
-class Death(Struct, frozen=True, kw_only=True):
+class UnexpectedExit(Struct, frozen=True, kw_only=True):
     """The unexpected end of a supervised process: no fault or `stop` ended it, and no caller waited for it.
 
     A negative `status` is a signal. `last_line` is the line of its last output that gives the reason, and `log`
-    is a path within the run's folder. A machine reports `at_ns` as CLOCK_MONOTONIC, and the run converts it to
+    is a path within the run's directory. A machine reports `at_ns` as CLOCK_MONOTONIC, and the run converts it to
     time since its origin.
     """
 
@@ -69,7 +69,7 @@ def _ending(status: int) -> str:
         return f"was killed by signal {-status}"
 
 
-OnDeath = Callable[[Death], None]
+OnUnexpectedExit = Callable[[UnexpectedExit], None]
 """Receives each death as soon as it is known."""
 
 
@@ -103,15 +103,16 @@ LOG_CUT = "--- acked: this log is not complete"
 class ClusterConfig(Struct, frozen=True, kw_only=True):
     """The input from which a backend builds a cluster.
 
-    Process output goes to `folder/logs/<machine>/`, and the machines' working files go to `folder/machines/`. A
-    log that reaches `log_limit_mb` ends with a LOG_CUT line. The same limit applies to each `Machine.get`.
+    Process output goes to `directory/logs/<machine>/`, and the machines' working files go to
+    `directory/machines/`. A log that reaches `log_limit_mb` ends with a LOG_CUT line. The same limit applies to
+    each `Machine.get`.
 
     `ports` are the system's TCP ports by name. Machines that share their
     network with other servers must keep the run away from those: `up` and `Machine.start` raise NodeError if a
     stranger listens on one of the ports, and `on_stranger` receives the same message if one begins to.
 
-    `needs` are the abilities that the run's faults need, or None if the faults are not known in advance. A cluster
-    may leave out the preparation of any other ability. `disk_mb` is the size of each machine's disk.
+    `needs` are the capabilities that the run's faults need, or None if the faults are not known in advance. A
+    cluster may leave out the preparation of any other capability. `disk_mb` is the size of each machine's disk.
 
     `on_line` receives the standard output of all supervised processes, which is then left out of the logs.
     `on_clock` receives periodic samples from machines that have their own clocks. All callbacks run on the event
@@ -119,16 +120,16 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     """
 
     names: tuple[str, ...]
-    folder: Path
+    directory: Path
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
     disk_mb: int = DISK_MB
-    needs: frozenset[Ability] | None = frozenset()
+    needs: frozenset[Capability] | None = frozenset()
     ports: Mapping[str, int] = {}
     on_stranger: Callable[[str], None] | None = None
     on_line: OnMachineLine | None = None
-    on_death: OnDeath | None = None
+    on_unexpected_exit: OnUnexpectedExit | None = None
     on_clock: OnClock | None = None
 
 
@@ -152,7 +153,7 @@ class Process(Protocol):
         """Its exit status (negative: the signal), or None while it runs."""
 
     async def wait(self) -> int:
-        """Wait for the process and return its exit status. Its end is then not reported as a `Death`."""
+        """Wait for the process and return its exit status. Its end is then not reported as a `UnexpectedExit`."""
 
     async def stop(self, *, grace_s: float = 2.0) -> None:
         """Ask it to end (SIGTERM), and kill it after `grace_s`."""
@@ -190,11 +191,11 @@ class Machine(Protocol):
 
     @abstractmethod
     async def put(self, local: Path, remote: str) -> None:
-        """Copy a file to the machine, and create any missing folders."""
+        """Copy a file to the machine, and create any missing directories."""
 
     @abstractmethod
     async def get(self, remote: str, local: Path) -> None:
-        """Copy a file or a folder from the machine. Raises NodeError beyond the size limit."""
+        """Copy a file or a directory from the machine. Raises NodeError beyond the size limit."""
 
     @abstractmethod
     async def exists(self, remote: str) -> bool:
@@ -202,7 +203,7 @@ class Machine(Protocol):
 
     @abstractmethod
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        """Make a file durable, or the names in a folder. With `file_system`, flush the whole disk that holds it.
+        """Make a file durable, or the names in a directory. With `file_system`, flush the whole disk that holds it.
 
         Flush only what you wrote, or you save writes that the server would lose. Never run the program `sync`:
         some builds flush the disks of all local machines. Raises NodeError.
@@ -228,26 +229,26 @@ class Machine(Protocol):
 
     @abstractmethod
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        """Send a signal that asks processes to end, without waiting for them. Their end is then no `Death`.
+        """Send a signal that asks processes to end, without waiting for them. Their end is then no `UnexpectedExit`.
 
         It goes to all processes, or to those that `NamedProcesses` finds by `name`. With 0, nothing is sent.
         """
 
 
 @runtime_checkable
-class UserFolders(Protocol):
-    """A machine with data folders for servers that drop root, and so can't enter `directory`."""
+class UserDirectories(Protocol):
+    """A machine with data directories for servers that drop root, and so can't enter `directory`."""
 
-    async def folder_of(self, user: str) -> str:
-        """Create a private folder for a user on the machine's disk, and return its path.
+    async def directory_of(self, user: str) -> str:
+        """Create a private directory for a user on the machine's disk, and return its path.
 
-        Call this before each start of the server, because a wipe removes the folder. Raises NodeError, for
+        Call this before each start of the server, because a wipe removes the directory. Raises NodeError, for
         example if the user does not exist.
         """
 
 
 class Elsewhere(Struct, frozen=True):
-    """`why` these machines lack an ability, and the `backends` that have it."""
+    """`why` these machines lack a capability, and the `backends` that have it."""
 
     why: str
     backends: Sequence[str]
@@ -275,7 +276,7 @@ class Cluster(Protocol):
 
     @property
     def missing(self) -> Mapping[str, str | Elsewhere]:
-        """The reason and the remedy for each missing ability, by the name of its protocol.
+        """The reason and the fix for each missing capability, by the name of its protocol.
 
         An entry overrides `isinstance`, and may first appear during `up`.
         """
@@ -303,7 +304,7 @@ class OwnFiles(Protocol):
 
     @property
     def software(self) -> str:
-        """A folder for the system's software, which every user can enter. It survives power cuts and wipes."""
+        """A directory for the system's software, which every user can enter. It survives power cuts and wipes."""
 
 
 @runtime_checkable
@@ -323,13 +324,16 @@ class OwnTime(Protocol):
         """The source of the simulated time."""
 
 
-def describe_deaths(deaths: Iterable[Death]) -> tuple[str, ...]:
+def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tuple[str, ...]:
     """Return a line for each death, with its time."""
-    return tuple(f"at {death.at_ns / 1e9:.3f} s {death.description}" for death in deaths)
+    return tuple(
+        f"at {unexpected_exit.at_ns / 1e9:.3f} s {unexpected_exit.description}"
+        for unexpected_exit in unexpected_exits
+    )
 
 
 class Check(NamedTuple):
-    """One check of the host. `detail` gives the finding or the remedy. Nothing runs if a `needed` one fails."""
+    """One check of the host. `detail` gives the finding or the fix. Nothing runs if a `needed` one fails."""
 
     what: str
     ok: bool

@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.system import Role
 from harness.history.history import Clock, Operation, Whole
 
@@ -36,8 +36,8 @@ class Observer:
     def on_return(self, operation: Operation) -> None:
         """An operation came back or timed out; it has been recorded."""
 
-    def on_episode(self, episode: Episode) -> None:
-        """An episode's state has changed; it has been recorded."""
+    def on_injection(self, injection: Injection) -> None:
+        """An injection's state has changed; it has been recorded."""
 
     def on_status(self, samples: tuple[StatusSample, ...]) -> None:
         """Nodes were asked for their status. This never happens in a simulation."""

@@ -1,4 +1,4 @@
-"""The options that a scenario gives to a plug-in: a Struct declares them, and `Options.read` validates them.
+"""The options that a scenario gives to a plugin: a Struct declares them, and `Options.read` validates them.
 
 A type says which values are allowed, msgspec checks that, and `allowed_by` words it. The fields of Acked's own
 files are checked in the same way (`harness.scenario.fields`).
@@ -35,7 +35,7 @@ class OptionField(Struct):
 
 
 class OptionSurvey(dict[str, Any]):
-    """Empty options that note what a plug-in asks of them, so a listed default is always the one in use."""
+    """Empty options that note what a plugin asks of them, so a listed default is always the one in use."""
 
     def __init__(self) -> None:
         self.fields: dict[str, OptionField] = {}
@@ -54,7 +54,7 @@ class OptionSurvey(dict[str, Any]):
 
 
 class Options(Struct, frozen=True):
-    """The base of a plug-in's options. Each field of a subclass is one option.
+    """The base of a plugin's options. Each field of a subclass is one option.
 
     A field's type says which values are allowed, and `msgspec.Meta` adds bounds and the description that listings
     show. A field without a default is required.

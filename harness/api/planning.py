@@ -109,11 +109,11 @@ def aimed_at(*targets: str) -> tuple[Variant, ...]:
 
 
 class Column(Struct, frozen=True, kw_only=True):
-    """How `acked verify --fault` injects a fault by itself. Each variant gets a cell."""
+    """How `acked verify --fault` injects a fault by itself. Each variant gets a test case."""
 
     variants: tuple[Variant, ...] = aimed_at("primary", "replica", "holder")
     seeded: bool = False
-    """The fault has the option `seed`, and each cell draws a value for it."""
+    """The fault has the option `seed`, and each test case draws a value for it."""
 
 
 class OwnFaultScenario(Struct, frozen=True, kw_only=True):
@@ -143,7 +143,7 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     """What `acked verify` runs unless the user chooses. Empty `fault_scenarios` or `modes` mean all of them.
 
     `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
-    `server_timeout_s` is the least time-out that a real database's clients need there. Where a fault takes
+    `server_timeout_s` is the least timeout that a real database's clients need there. Where a fault takes
     seconds to strike, a system's longest timeout must be at least `least_timeout_s`, and clients keep to a lower
     `rate`.
     """

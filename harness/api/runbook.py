@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
-from harness.api.injection import UNSOUND_DISK, Effect, Episode
+from harness.api.injection import UNSOUND_DISK, Effect, Injection
 
 STEPS = (
     "wait for as long as the scenario gives the cluster to recover",
@@ -31,7 +31,7 @@ RUINS = (Effect.DISK_LOST, *UNSOUND_DISK)
 
 def reason(
     contract: Contract,
-    episodes: Sequence[Episode],
+    injections: Sequence[Injection],
     events: Iterable[NodeEvent],
     *,
     counted: Collection[str] = (),
@@ -42,14 +42,14 @@ def reason(
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator makes a primary"
-    failed = struck(episodes, (*RUINS, Effect.DISK_FAILED))
-    if contract.copies.quorum_shrinks and any(episode.compared for episode in episodes):
+    failed = struck(injections, (*RUINS, Effect.DISK_FAILED))
+    if contract.copies.quorum_shrinks and any(injection.compared for injection in injections):
         return "no member had a quorum"
-    if contract.copies.quorum_shrinks and (unable := struck(episodes, (Effect.DISK_FAILED,))):
+    if contract.copies.quorum_shrinks and (unable := struck(injections, (Effect.DISK_FAILED,))):
         return f"the disk of {', '.join(unable)} failed, and a member that can't apply a write leaves the cluster"
     if contract.copies.resync_invalidates_copy and failed and set(counted).isdisjoint(contract.nodes):
         return f"faults struck the disk of {', '.join(failed)}, and no node is sure to have a whole copy"
-    gone = tuple(node for node in struck(episodes, RUINS) if node not in counted)
+    gone = tuple(node for node in struck(injections, RUINS) if node not in counted)
     if not gone:
         return None
     left = set(contract.nodes).difference(gone).union(counted)
@@ -58,7 +58,7 @@ def reason(
     if contract.failover.refuses_lagging_replicas:
         return f"faults struck the disk of {', '.join(gone)}, and the others may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
-        powerless = left.intersection(struck(episodes, (Effect.MEMORY_LOST,))).difference(counted)
+        powerless = left.intersection(struck(injections, (Effect.MEMORY_LOST,))).difference(counted)
         if contract.elects(left, last=last, doubtful=powerless):
             return None
         return (
@@ -68,10 +68,12 @@ def reason(
     return f"too few members are sure to have kept their disks: faults struck those of {', '.join(gone)}"
 
 
-def struck(episodes: Iterable[Episode], effects: Iterable[Effect]) -> tuple[str, ...]:
+def struck(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:
     """Return the targets of all faults that had one of these effects."""
     return tuple(
-        sorted({node for episode in episodes if episode.has_effect(*effects) for node in episode.targets})
+        sorted(
+            {node for injection in injections if injection.has_effect(*effects) for node in injection.targets}
+        )
     )
 
 

@@ -135,7 +135,7 @@ async def write_file(machine: Machine, path: str, text: str) -> None:
 
 @contextlib.asynccontextmanager
 async def asking(node: str, *errors: type[Exception]) -> AsyncIterator[None]:
-    """Limit the time of a request, and turn a time-out, a network error or one of `errors` into NodeError."""
+    """Limit the time of a request, and turn a timeout, a network error or one of `errors` into NodeError."""
     expected: tuple[type[Exception], ...] = (OSError, *errors)
     try:
         async with asyncio.timeout(ANSWER_S):

@@ -1,6 +1,6 @@
 """Values that the runs of one command make once and then share, such as an initialized database.
 
-Each run has a process of its own. So the values are files in a temporary folder, which only this user can read,
+Each run has a process of its own. So the values are files in a temporary directory, which only this user can read,
 and which ends with the command. A full disk only ends the sharing: each run can make the values itself.
 """
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness.files import Scratch
 
-_FOLDER = "ACKED_SHARED_FOLDER"
+_DIRECTORY = "ACKED_SHARED_DIRECTORY"
 
 
 @contextlib.contextmanager
@@ -22,17 +22,17 @@ def share() -> Iterator[None]:
     if is_on():
         yield
         return
-    with Scratch() as folder:
-        os.environ[_FOLDER] = str(folder)
+    with Scratch() as directory:
+        os.environ[_DIRECTORY] = str(directory)
         try:
             yield
         finally:
-            del os.environ[_FOLDER]
+            del os.environ[_DIRECTORY]
 
 
 def is_on() -> bool:
     """Return whether another run may use what this one keeps."""
-    return _FOLDER in os.environ
+    return _DIRECTORY in os.environ
 
 
 def recall(key: str) -> bytes | None:
@@ -53,4 +53,4 @@ def keep(key: str, value: bytes) -> bytes:
 
 
 def _file(key: str) -> Path:
-    return Path(os.environ[_FOLDER], hashlib.sha256(key.encode()).hexdigest())
+    return Path(os.environ[_DIRECTORY], hashlib.sha256(key.encode()).hexdigest())

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from harness.api.capabilities import Killable, NamedProcesses
 from harness.api.clients import RoutedClient
-from harness.api.configuration import Configuration, Deployment, Procedure, Remedy, Risk, ServerSetting
+from harness.api.configuration import Configuration, Deployment, Fix, Procedure, Risk, ServerSetting
 from harness.api.contract import Contract, Mode
 from harness.api.events import NodeEvent
 from harness.api.injection import Effect
@@ -38,7 +38,7 @@ SUCCESSOR = "successor"
 """The role of the replica that may safely replace a primary which still has its disk."""
 
 STATUS_S = 3.0
-"""The time-out of `System.status`."""
+"""The timeout of `System.status`."""
 
 
 class SystemConfig(Struct, frozen=True, kw_only=True):
@@ -94,7 +94,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
 
 
 class Timeout(Struct, frozen=True):
-    """A time-out that changes who acknowledges writes or who leads.
+    """A timeout that changes who acknowledges writes or who leads.
 
     With `unit_s`, `name` is a setting that counts in that unit, such as `parameters.timeout`. Acked can then
     shorten it.
@@ -162,7 +162,7 @@ class System(Plugin):
     """All TCP ports on which a node may listen, by name. Acked keeps the run away from other servers on them."""
 
     timeouts: tuple[Timeout, ...]
-    """Every time-out that changes who acknowledges writes or who leads, or `()`. Failures outlast them.
+    """Every timeout that changes who acknowledges writes or who leads, or `()`. Failures outlast them.
 
     A loss behind a timeout that is missing here stays hidden. List a lease and an election first.
     """
@@ -187,7 +187,7 @@ class System(Plugin):
 
     @abstractmethod
     def contract(self) -> Contract:
-        """Return what the system promises with this mode and these settings. Begin with `contract_for`."""
+        """Return what the system guarantees with this mode and these settings. Begin with `contract_for`."""
 
     @abstractmethod
     async def start(self, machine: Machine) -> None:
@@ -235,7 +235,7 @@ class System(Plugin):
     """The class of the clients. With it, Acked refuses a workload that they lack before it starts anything."""
 
     reusable_clients: bool = False
-    """A client stays usable after a time-out has cancelled its call. A scenario's `keep_clients` needs that."""
+    """A client stays usable after a timeout has cancelled its call. A scenario's `keep_clients` needs that."""
 
     async def route(self, turn: int, current: str | None) -> str:
         """Return the node that gets a client's next operation, unless the workload names a node.
@@ -366,7 +366,7 @@ class System(Plugin):
     """The modes that must lose writes in a fault scenario of the matrix before any other mode can pass it."""
 
     examples: Path | None = None
-    """A folder of scenario files, which `acked verify --full` runs."""
+    """A directory of scenario files, which `acked verify --full` runs."""
 
     planted_bugs: Mapping[str, Bug] = {}
     """The bugs that the system plants when the setting `bug` names one."""
@@ -375,7 +375,7 @@ class System(Plugin):
     """The settings with which a short run soon needs more disk space, for the scenario with a full disk."""
 
     probe_settings: Mapping[str, Any] = {}
-    """The settings with which the client waits ten seconds for an answer, if it has a time-out of its own."""
+    """The settings with which the client waits ten seconds for an answer, if it has a timeout of its own."""
 
     simulated_program: str = ""
     """The module that `start` runs, if the system can be simulated. The backend `sim` runs only the store.
@@ -424,8 +424,8 @@ class ConfigurableSystem(System):
         """Yield the risks of these settings, the gravest first."""
 
     @abstractmethod
-    def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps that lead from these settings to those of a remedy."""
+    def procedure(self, fix: Fix) -> Procedure:
+        """Return the steps that lead from these settings to those of a fix."""
 
 
 async def set_up(system: System, cluster: Cluster) -> None:

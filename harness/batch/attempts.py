@@ -1,7 +1,7 @@
 """Makes one run, within its time limit and the rest of the budget.
 
 A run is an `acked run` process, so a crash or a hang is an `error` of that run only. A simulation goes to a worker
-instead, if it needs no folder or if the workers are on other hosts.
+instead, if it needs no directory or if the workers are on other hosts.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from msgspec.structs import replace
 from harness import files, interpreter
 from harness.batch import known_bad, simulation, workers
 from harness.batch.records import JournalEntry
-from harness.batch.simulation import SimulationReply, SimulationRequest, unjudged
+from harness.batch.simulation import SimulationReply, SimulationRequest, unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.workers import LocalWorkers, Workers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
-from harness.history.record.run_directory import CELLS, RESULTS_FILE
+from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import RunSummary, summarise
 from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
@@ -42,12 +42,12 @@ STOP_S = 20.0
 """A run that is out of time gets at most this long to heal its faults and judge its record."""
 
 Command = Callable[[Path, Path], Sequence[str]]
-"""Takes a scenario file and a run folder, and returns the argv of the run's process."""
+"""Takes a scenario file and a run directory, and returns the argv of the run's process."""
 
 
-def acked_run(scenario: Path, folder: Path) -> Sequence[str]:
+def acked_run(scenario: Path, directory: Path) -> Sequence[str]:
     """Return the `acked run` command of a run."""
-    return interpreter.command("-m", "harness", "run", str(scenario), "--json", "--folder", str(folder))
+    return interpreter.command("-m", "harness", "run", str(scenario), "--json", "--directory", str(directory))
 
 
 class Attempts:
@@ -68,54 +68,54 @@ class Attempts:
         self._hosts, self._command = hosts, command
         self._remote, self._workers = remote is not None, remote or LocalWorkers()
 
-    async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
-        """Make a run in `folder`. After `left_s` it is interrupted, and after its own limit it is an error."""
+    async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
+        """Make a run in `directory`. After `left_s` it is interrupted, and after its own limit it is an error."""
         scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
         try:
             if why := scenario.does_not_apply or planned.skipped:
-                summary = summarise(unjudged(scenario, skipped=why), folder=None)
+                summary = summarise(unchecked_result(scenario, skipped=why), directory=None)
             elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
-                reply, hung = await self._in_worker(planned, folder, limit_s, left_s)
+                reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
                 summary, features, digest = reply.summary, reply.features, reply.digest
             else:
-                result, hung = await self._in_process(scenario, folder, limit_s, left_s)
-                summary = summarise(result, folder=None)
+                result, hung = await self._in_process(scenario, directory, limit_s, left_s)
+                summary = summarise(result, directory=None)
                 if result.checks and planned.purpose is Purpose.FUZZING:
-                    features = await asyncio.to_thread(simulation.features_of, Recording(folder, scenario))
+                    features = await asyncio.to_thread(simulation.features_of, Recording(directory, scenario))
                 if result.checks and simulated:
-                    digest = simulation.digest(folder)
+                    digest = simulation.digest(directory)
         except (AckedError, OSError) as error:
-            summary = summarise(unjudged(scenario, error=str(error)), folder=None)
-        entry = entry_of(planned, summary, folder, time.monotonic() - began_s)
-        if entry.summary.folder and entry.summary.verdict is not summary.verdict:
-            await asyncio.to_thread(_revise_reports, folder, entry.summary)
+            summary = summarise(unchecked_result(scenario, error=str(error)), directory=None)
+        entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
+        if entry.summary.directory and entry.summary.verdict is not summary.verdict:
+            await asyncio.to_thread(_revise_reports, directory, entry.summary)
         return replace(entry, hung=hung, features=features, digest=digest)
 
-    async def record(self, scenario: Scenario, folder: Path, left_s: float) -> None:
+    async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
         """Simulate a run only for its recording, without reports. Raises AckedError or OSError."""
         request = SimulationRequest(scenario=scenario, limit_s=_limit_s(scenario), with_files=True)
-        _unpack((await self._simulate(request, left_s))[0], folder)
+        _unpack((await self._simulate(request, left_s))[0], directory)
 
     async def close(self) -> None:
         """Let go of the workers."""
         await self._workers.close()
 
     async def _in_worker(
-        self, planned: PlannedRun, folder: Path, limit_s: float, left_s: float
+        self, planned: PlannedRun, directory: Path, limit_s: float, left_s: float
     ) -> tuple[SimulationReply, bool]:
         keep, twice = planned.recording is RecordingPolicy.KEEP, planned.recording is RecordingPolicy.COMPARE
         request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
         reply, hung = await self._simulate(request, left_s)
         failed = reply.summary.verdict in (Verdict.FAILED, Verdict.ERROR)
         if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
-            _save_scenario(planned.scenario, scenario_file_of(folder))
+            _save_scenario(planned.scenario, scenario_file_of(directory))
         if reply.files:
-            _unpack(reply, folder)
-            _save_scenario(planned.scenario, folder / "scenario.yaml")
+            _unpack(reply, directory)
+            _save_scenario(planned.scenario, directory / "scenario.yaml")
         if RESULTS_FILE in reply.files:
-            await asyncio.to_thread(run_page.write_run, Recording(folder))
+            await asyncio.to_thread(run_page.write_run, Recording(directory))
         return reply, hung
 
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
@@ -131,66 +131,66 @@ class Attempts:
         except (Interrupted, TimeoutError) as error:
             if hung := isinstance(error, TimeoutError) and limit_s <= left_s:
                 failure = _hung(request.limit_s)
-        result = unjudged(request.scenario, error=failure, interrupted=failure is None)
-        return SimulationReply(summary=summarise(result, folder=None)), hung
+        result = unchecked_result(request.scenario, error=failure, interrupted=failure is None)
+        return SimulationReply(summary=summarise(result, directory=None)), hung
 
     async def _in_process(
-        self, scenario: Scenario, folder: Path, limit_s: float, left_s: float
+        self, scenario: Scenario, directory: Path, limit_s: float, left_s: float
     ) -> tuple[RunResult, bool]:
         """Return the result of an `acked run`, and whether the run hung."""
-        _save_scenario(scenario, scenario_file_of(folder))
+        _save_scenario(scenario, scenario_file_of(directory))
         hosts = self._hosts if assembly.runs_on_hosts(scenario.backend) else ()
         job = workers.Job(
-            argv=(*self._command(scenario_file_of(folder), files.claim(folder)), *hosts),
-            stdout=folder.with_name(f"{folder.name}.stdout"),
-            stderr=folder.with_name(f"{folder.name}.stderr"),
+            argv=(*self._command(scenario_file_of(directory), files.claim(directory)), *hosts),
+            stdout=directory.with_name(f"{directory.name}.stdout"),
+            stderr=directory.with_name(f"{directory.name}.stderr"),
             limit_s=min(limit_s, left_s),
             grace_s=min(STOP_S, limit_s / 4),
         )
         ended = await workers.run(job, self.interrupts)
         hung = ended.timed_out and limit_s <= left_s
-        return _result(scenario, folder, job, ended, _hung(limit_s) if hung else None), hung
+        return _result(scenario, directory, job, ended, _hung(limit_s) if hung else None), hung
 
 
-def scenario_file_of(folder: Path) -> Path:
-    """Return the file beside a run's folder that has its scenario."""
-    return folder.with_name(f"{folder.name}.yaml")
+def scenario_file_of(directory: Path) -> Path:
+    """Return the file beside a run's directory that has its scenario."""
+    return directory.with_name(f"{directory.name}.yaml")
 
 
-def entry_of(planned: PlannedRun, summary: RunSummary, folder: Path, seconds: float) -> JournalEntry:
+def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds: float) -> JournalEntry:
     """Return the journal's entry of a run that has just ended."""
     entry = JournalEntry(
-        cell=planned.cell,
+        test_case=planned.test_case,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
         summary=replace(
             summary,
             name=planned.name,
-            title=planned.cell,
+            title=planned.test_case,
             backend=planned.scenario.backend,
-            folder=f"{CELLS}/{folder.name}" if folder.is_dir() else None,
+            directory=f"{TEST_CASES}/{directory.name}" if directory.is_dir() else None,
         ),
     )
     return known_bad.heed_own(planned.annotate(entry))
 
 
-def recover_entry(planned: PlannedRun, folder: Path) -> JournalEntry | None:
+def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
     """Return the entry of a run that was judged just before the batch was killed, if there is one."""
     with contextlib.suppress(DamagedError):
-        summary = summarise(json_lines.read_record(folder / RESULTS_FILE, RunResult), folder=None)
-        entry = entry_of(planned, summary, folder, summary.seconds)
-        features = simulation.features_of(Recording(folder, planned.scenario)) if entry.generated else ()
+        summary = summarise(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
+        entry = entry_of(planned, summary, directory, summary.seconds)
+        features = simulation.features_of(Recording(directory, planned.scenario)) if entry.generated else ()
         return replace(entry, features=features)
     return None
 
 
-def _revise_reports(folder: Path, summary: RunSummary) -> None:
-    """Give a run's folder the verdict of its cell. The run itself can't know that it was a missed control."""
-    result = json_lines.read_record(folder / RESULTS_FILE, RunResult)
+def _revise_reports(directory: Path, summary: RunSummary) -> None:
+    """Give a run's directory the verdict of its test case. The run itself can't know that it was a missed control."""
+    result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
-    files.write_json(folder / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
-    run_page.write_run(Recording(folder))
+    files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
+    run_page.write_run(Recording(directory))
 
 
 def _limit_s(scenario: Scenario) -> float:
@@ -211,26 +211,26 @@ def _save_scenario(scenario: Scenario, path: Path) -> None:
     files.write(path, scenario_file.dump(scenario).encode())
 
 
-def _unpack(reply: SimulationReply, folder: Path) -> None:
+def _unpack(reply: SimulationReply, directory: Path) -> None:
     for name, data in reply.files.items():
         if Path(name).is_absolute() or ".." in Path(name).parts:
-            raise HarnessError(f"a worker sent the file {name}, which is outside the run's folder")
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        files.write(folder / name, data)
+            raise HarnessError(f"a worker sent the file {name}, which is outside the run's directory")
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        files.write(directory / name, data)
 
 
 def _result(
-    scenario: Scenario, folder: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
+    scenario: Scenario, directory: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
 ) -> RunResult:
     """Return the result that a run recorded, or an error if its end contradicts that result.
 
     A recorded violation stands, whatever happened to the process afterwards. So does the result of a process that
     an interrupt or the budget has killed.
     """
-    result, why = _recorded(folder)
+    result, why = _recorded(directory)
     cut_short = ended.stopped and not hung
     if result is None and cut_short:
-        return unjudged(scenario, interrupted=True)
+        return unchecked_result(scenario, interrupted=True)
     if result is not None:
         if result.interrupted and not cut_short:
             verdict = merge((result.verdict, Verdict.ERROR))
@@ -249,13 +249,13 @@ def _result(
         why = f"exit status {ended.returncode} does not fit its result, {result.verdict}"
     else:
         why = f"exit status {ended.returncode}, {why}"
-    return unjudged(scenario, error=": ".join(filter(None, (why, workers.last_lines(job.stderr)))))
+    return unchecked_result(scenario, error=": ".join(filter(None, (why, workers.last_lines(job.stderr)))))
 
 
-def _recorded(folder: Path) -> tuple[RunResult | None, str]:
+def _recorded(directory: Path) -> tuple[RunResult | None, str]:
     """Return a run's recorded result, or None and the reason."""
     try:
-        return msgspec.json.decode((folder / RESULTS_FILE).read_bytes(), type=RunResult), ""
+        return msgspec.json.decode((directory / RESULTS_FILE).read_bytes(), type=RunResult), ""
     except FileNotFoundError:
         return None, "no results"
     except OSError as error:

@@ -24,7 +24,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import Ability, Cluster, ClusterConfig
+from harness.api import Capability, Cluster, ClusterConfig
 from harness.api.backend import Backend, Host, Hosts
 from harness.api.machine import require
 from harness.api.system import set_up
@@ -42,17 +42,17 @@ LEAST_FREE_BYTES = 16 << 20
 
 
 def require_host(backends: Iterable[str], results: Path) -> None:
-    """Raise an AckedError with the remedy, unless these backends can run here and save in `results`."""
+    """Raise an AckedError with the fix, unless these backends can run here and save in `results`."""
     for name in dict.fromkeys(backends):
         backend = plugins.make(Backend, name)
-        backend.refuse_folder(results)
+        backend.refuse_directory(results)
         if plugins.implements(backend, Backend.probe_host):
-            with trial_folder(results) as folder:
-                require(backend.probe_host(folder))
+            with trial_directory(results) as directory:
+                require(backend.probe_host(directory))
 
 
-def trial_folder(results: Path) -> Scratch:
-    """Return a temporary folder in `results`, or where that would be made. Raises an AckedError."""
+def trial_directory(results: Path) -> Scratch:
+    """Return a temporary directory in `results`, or where that would be made. Raises an AckedError."""
     with files.explain_write_errors(results, ELSEWHERE):
         try:
             place = next(filter(os.path.lexists, (results, *results.parents)), results).absolute()
@@ -64,8 +64,8 @@ def trial_folder(results: Path) -> Scratch:
             raise
 
 
-Subject = Scenario | tuple[Ability, ...]
-"""A scenario, or the abilities of machines that a fault needs."""
+Subject = Scenario | tuple[Capability, ...]
+"""A scenario, or the capabilities of machines that a fault needs."""
 
 
 class BackendSupport(Struct, frozen=True):
@@ -92,8 +92,8 @@ def on_backend(
     """
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
-    with Scratch() as folder, here:
-        child = context.Process(target=_answer, args=(backend, subjects, folder, start, there))
+    with Scratch() as directory, here:
+        child = context.Process(target=_answer, args=(backend, subjects, directory, start, there))
         with there:
             child.start()
         try:
@@ -107,12 +107,12 @@ def on_backend(
 
 
 def _answer(
-    name: str, subjects: Mapping[str, Subject], folder: Path, start: bool, parent: Connection
+    name: str, subjects: Mapping[str, Subject], directory: Path, start: bool, parent: Connection
 ) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
     try:
         with plugins.blame(f"the backend {name}"):
-            trial = _MachineTrial(name, folder, start=start)
+            trial = _MachineTrial(name, directory, start=start)
             trial.backend.enter()
             own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
             with asyncio.Runner(loop_factory=trial.backend.new_event_loop if own_loop else None) as runner:
@@ -133,16 +133,16 @@ def _find_missing_servers(scenario: Scenario | None) -> str:
 class _MachineTrial:
     """Tries subjects on one backend, and starts the machines only once for each build of a system."""
 
-    def __init__(self, name: str, folder: Path, *, start: bool) -> None:
+    def __init__(self, name: str, directory: Path, *, start: bool) -> None:
         backend = plugins.make(Backend, name)
         unnamed = Hosts(hosts=(Host(host="127.0.0.1"),) * MOST_NODES)
         self.backend = backend.on_hosts(unnamed) if plugins.implements(backend, Backend.on_hosts) else backend
-        self._remote, self._folder, self._may_start = assembly.is_exclusive(name), folder, start
+        self._remote, self._directory, self._may_start = assembly.is_exclusive(name), directory, start
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
     async def judge(self, subject: Subject) -> BackendSupport:
-        """Return whether these machines can run a scenario, or have the abilities."""
+        """Return whether these machines can run a scenario, or have the capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
         if scenario and assembly.is_endpoints(scenario.backend):  # its set-up would write to the database
@@ -198,11 +198,13 @@ class _MachineTrial:
         return None
 
     def _cluster(self, nodes: int) -> Cluster:
-        return self.backend.cluster(ClusterConfig(names=assembly.node_names(nodes), folder=self._folder))
+        return self.backend.cluster(
+            ClusterConfig(names=assembly.node_names(nodes), directory=self._directory)
+        )
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
-    """Return the fuzz target without the faults that need abilities that the machines lack here.
+    """Return the fuzz target without the faults that need capabilities that the machines lack here.
 
     Raises UsageError if the machines do not work, lack the system's programs, or can't do a fault that is `named`.
     """

@@ -1,9 +1,9 @@
-"""Reads and writes the folder of a batch.
+"""Reads and writes the directory of a batch.
 
 progress.json                   a BatchRecord: what the batch tests, and its progress
 journal.jsonl                   the journal: a JournalEntry on each line
 acked-files.txt                 the files that the batch made
-cells/RUN/, cells/RUN.yaml      the folder and the scenario of a run, until they are pruned
+test_cases/RUN/, test_cases/RUN.yaml      the directory and the scenario of a run, until they are pruned
 shortest/*.json, *.yaml, *-run/ a Shortest, its scenario as a file, and a run of that
 failed/*.yaml                   the scenarios that failed
 batch.json, report.html, junit.xml, summary.md      the reports, which are made from the files above
@@ -75,13 +75,14 @@ def new_record(
     )
 
 
-def resume_record(folder: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
+def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
     """Return the `old` record with the limits of the `new` one. Raises UsageError if they test something else."""
     if (old.tested, old.digest) != (new.tested, new.digest):
         raise UsageError(
-            f"{folder}: the scenarios, a build, an adapter or Acked have changed since these runs began; {advice}"
+            f"{directory}: the scenarios, a build, an adapter or Acked have changed since these "
+            f"runs began; {advice}"
         )
-    lost = max(0, old.runs - _count(_runs(folder, []), old))
+    lost = max(0, old.runs - _count(_runs(directory, []), old))
     return replace(
         old,
         known=new.known,
@@ -93,53 +94,57 @@ def resume_record(folder: Path, old: BatchRecord, new: BatchRecord, advice: str)
     )
 
 
-def record_in(folder: Path) -> BatchRecord | None:
+def record_in(directory: Path) -> BatchRecord | None:
     """Return the record of a batch, or None if the directory has no readable one."""
-    return next(_records(folder, PROGRESS_FILE, BatchRecord, []), None)
+    return next(_records(directory, PROGRESS_FILE, BatchRecord, []), None)
 
 
-def refuse_old_format(folder: Path) -> None:
+def refuse_old_format(directory: Path) -> None:
     """Raise UsageError if Acked 0.3 recorded a batch in this directory."""
-    if any(folder.glob("shard-*-of-*.json")):
+    if any(directory.glob("shard-*-of-*.json")):
         raise UsageError(
-            f"{folder}: Acked 0.3 recorded this batch, and this release cannot read its journal. "
+            f"{directory}: Acked 0.3 recorded this batch, and this release cannot read its journal. "
             "Move the directory away, or use another one."
         )
 
 
-def read(folder: Path) -> Batch:
+def read(directory: Path) -> Batch:
     """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
     damaged: list[str] = []
-    if (record := next(_records(folder, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
-        raise DamagedError(damaged[0] if damaged else f"{folder}: not the folder of a batch")
-    path, runs = folder / JOURNAL, list(_runs(folder, damaged))
+    if (record := next(_records(directory, PROGRESS_FILE, BatchRecord, damaged), None)) is None:
+        raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")
+    path, runs = directory / JOURNAL, list(_runs(directory, damaged))
     if (found := _count(runs, record)) < record.runs:
         damaged.append(f"{path}: holds only {found} of {plural(record.runs, 'run')}")
     elif record.missing:
         damaged.append(f"{path}: had lost {plural(record.missing, 'run')} when it resumed")
-    elif record.finished and _regular(folder, JOURNAL) and json_lines.is_torn(path):
+    elif record.finished and _regular(directory, JOURNAL) and json_lines.is_torn(path):
         damaged.append(f"{path}: its last line is incomplete")
     batch = Batch(
-        name=escape_invisible(folder.name),
-        folder=folder,
+        name=escape_invisible(directory.name),
+        directory=directory,
         record=record,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
-        shortest=tuple(_records(folder, f"{SHORTEST}/*.json", Shortest, damaged)),
+        shortest=tuple(_records(directory, f"{SHORTEST}/*.json", Shortest, damaged)),
         damaged=tuple(damaged),
     )
     return known_bad.heed(
-        batch, {cell.name: (cell.scenario, cell.system, cell.backend) for cell in record.cells}
+        batch,
+        {
+            test_case.name: (test_case.scenario, test_case.system, test_case.backend)
+            for test_case in record.test_cases
+        },
     )
 
 
-def save_record(folder: Path, record: BatchRecord) -> None:
+def save_record(directory: Path, record: BatchRecord) -> None:
     """Replace the record of a batch."""
-    files.write_json(folder / PROGRESS_FILE, record)
+    files.write_json(directory / PROGRESS_FILE, record)
 
 
-def add_run(folder: Path, run: JournalEntry) -> None:
+def add_run(directory: Path, run: JournalEntry) -> None:
     """Append a run to the journal. An incomplete last line, which a crash can leave, is dropped."""
-    path = folder / JOURNAL
+    path = directory / JOURNAL
     flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
     with (
         files.explain_write_errors(path),
@@ -149,23 +154,23 @@ def add_run(folder: Path, run: JournalEntry) -> None:
             journal.truncate(path.read_bytes().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
         journal.flush()
-        if run.summary.folder:  # the many runs without a folder are cheap to repeat
+        if run.summary.directory:  # the many runs without a directory are cheap to repeat
             os.fsync(journal.fileno())
 
 
-def shortest_file(cell: str, key: str) -> Path:
-    """Return the path of a shortest scenario, relative to the batch's folder."""
-    return Path(SHORTEST, f"{cell}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
+def shortest_file(test_case: str, key: str) -> Path:
+    """Return the path of a shortest scenario, relative to the batch's directory."""
+    return Path(SHORTEST, f"{test_case}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
 
 
-def shortest_run(cell: str, key: str) -> Path:
-    """Return the folder of a run of a shortest scenario, relative to the batch's folder."""
-    return Path(SHORTEST, f"{shortest_file(cell, key).stem}-run")
+def shortest_run(test_case: str, key: str) -> Path:
+    """Return the directory of a run of a shortest scenario, relative to the batch's directory."""
+    return Path(SHORTEST, f"{shortest_file(test_case, key).stem}-run")
 
 
-def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
+def save_shortest(directory: Path, shortest: Shortest, scenario: str) -> None:
     """Save a shortest scenario and its record, unless the batch has a shorter one from before a crash."""
-    path = folder / shortest_file(shortest.cell, shortest.key)
+    path = directory / shortest_file(shortest.test_case, shortest.key)
     for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
         if old.size < shortest.size:
             files.write_json(path.with_suffix(".json"), replace(old, complete=shortest.complete))
@@ -177,27 +182,27 @@ def save_shortest(folder: Path, shortest: Shortest, scenario: str) -> None:
 
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
-    """Count the different runs of planned cells. A damaged line can still be well-formed."""
-    planned = {cell.name for cell in record.cells}
-    counted = (run for run in runs if not planned or run.cell in planned)
-    return len({(run.cell, run.summary.seed, run.summary.name) for run in counted})
+    """Count the different runs of planned test cases. A damaged line can still be well-formed."""
+    planned = {test_case.name for test_case in record.test_cases}
+    counted = (run for run in runs if not planned or run.test_case in planned)
+    return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})
 
 
-def _regular(folder: Path, pattern: str) -> list[Path]:
-    return sorted(path for path in folder.glob(pattern) if path.is_file() and not path.is_symlink())
+def _regular(directory: Path, pattern: str) -> list[Path]:
+    return sorted(path for path in directory.glob(pattern) if path.is_file() and not path.is_symlink())
 
 
-def _records(folder: Path, pattern: str, kind: type[T], damaged: list[str]) -> Iterator[T]:
-    for path in _regular(folder, pattern):
+def _records(directory: Path, pattern: str, kind: type[T], damaged: list[str]) -> Iterator[T]:
+    for path in _regular(directory, pattern):
         try:
             yield json_lines.read_record(path, kind)
         except DamagedError as error:
             damaged.append(str(error))
 
 
-def _runs(folder: Path, damaged: list[str]) -> Iterator[JournalEntry]:
+def _runs(directory: Path, damaged: list[str]) -> Iterator[JournalEntry]:
     try:
-        for path in _regular(folder, JOURNAL):
+        for path in _regular(directory, JOURNAL):
             yield from (run for _, run in json_lines.read(path, JournalEntry, on_damage=damaged.append))
     except DamagedError as error:
         damaged.append(str(error))

@@ -1,6 +1,6 @@
-"""Turns the records of a batch into its result. A suite supplies the cells, and adds what only it knows.
+"""Turns the records of a batch into its result. A suite supplies the test cases, and adds what only it knows.
 
-Saves the scenarios that failed as a folder of scenario files, for `acked run`.
+Saves the scenarios that failed as a directory of scenario files, for `acked run`.
 """
 
 from collections import defaultdict
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.api.configuration import Measurement
-from harness.api.machine import describe_deaths
+from harness.api.machine import describe_unexpected_exits
 from harness.batch import batch_directory
 from harness.batch.batch_directory import FAILED_SCENARIOS
 from harness.batch.known_findings import KnownFinding
@@ -30,12 +30,12 @@ from harness.files import Manifest
 from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
-    CellResult,
-    CellState,
     Counterexample,
+    TestCaseResult,
+    TestCaseState,
 )
 from harness.history.record.result import RootCause, gravest_title
-from harness.history.record.run_directory import CELLS
+from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
@@ -47,11 +47,17 @@ MOST_SEEDS = 10
 """A finding lists at most this many seeds."""
 
 
-def conclude_batch(batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[str] = ()) -> BatchResult:
-    """Return the result of a batch. The verdict is that of the cells and the gaps."""
+def conclude_batch(
+    batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
+) -> BatchResult:
+    """Return the result of a batch. The verdict is that of the test cases and the gaps."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
-    left_out = CellState.SKIPPED if record.allow_skipped else None
-    verdicts = [cell.state.verdict for cell in cells if cell.state.counts and cell.state is not left_out]
+    left_out = TestCaseState.SKIPPED if record.allow_skipped else None
+    verdicts = [
+        test_case.state.verdict
+        for test_case in test_cases
+        if test_case.state.counts and test_case.state is not left_out
+    ]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
     seconds, budget_s, resumed = record.spent_s, record.budget_s, record.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
@@ -60,42 +66,44 @@ def conclude_batch(batch: Batch, cells: Sequence[CellResult], *, gaps: Sequence[
     return BatchResult(
         command=record.command,
         verdict=merge(verdicts),
-        headline="; ".join((overview.kept(cells), *overview.troubles(cells), *gaps[:1])),
+        headline="; ".join((overview.kept(test_cases), *overview.troubles(test_cases), *gaps[:1])),
         about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,
         runs=len(batch.runs),
         seconds=round(seconds, 1),
-        cells=tuple(cells),
+        test_cases=tuple(test_cases),
         findings=tuple(_findings(batch)),
         gaps=gaps,
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
-        certainty=confidence.by_mode(
+        confidence=confidence.by_mode(
             [run.summary for run in batch.runs if run.summary.applies and not run.provoked]
         ),
-        folder=str(batch.folder),
+        directory=str(batch.directory),
     )
 
 
-def conclude_cell(
+def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
-) -> CellResult:
-    """Return what the runs of a cell amount to. A run with a folder makes the better example."""
+) -> TestCaseResult:
+    """Return what the runs of a test case amount to. A run with a directory makes the better example."""
     state = state_of(runs, known)
     if not runs:
-        return CellResult(name=name, group=group, state=state, headline="no run of this cell finished")
+        return TestCaseResult(
+            name=name, group=group, state=state, headline="no run of this test case finished"
+        )
     alike = [run for run in runs if state_of([run], known) is state]
-    first = min(alike, key=lambda run: run.summary.folder is None)
+    first = min(alike, key=lambda run: run.summary.directory is None)
     example = hide_known(first, known)
     headline, why = overview.headline(example), overview.why(example)
-    if state is CellState.KNOWN:
+    if state is TestCaseState.KNOWN:
         entries = (excuse(first, cause.key, known) for cause in violations(first))
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
     elif first.provoked and example.verdict is not Verdict.ERROR and not example.skipped:
         missed, why = f"not found in {plural(len(runs), 'run')}", ""
-        headline = f"found as intended: {headline}" if state is CellState.PASSING else missed
-    return CellResult(
+        headline = f"found as intended: {headline}" if state is TestCaseState.PASSING else missed
+    return TestCaseResult(
         name=name,
         group=group,
         state=state,
@@ -121,7 +129,7 @@ def describe_finding(
     system: str, found: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
 ) -> BatchFinding:
     """Return the finding of the runs that share a cause."""
-    example, cause = min(found, key=lambda each: each[0].summary.folder is None)
+    example, cause = min(found, key=lambda each: each[0].summary.directory is None)
     return BatchFinding(
         key=cause.key,
         system=system,
@@ -129,39 +137,49 @@ def describe_finding(
         sentence=brief(cause.sentence),
         runs=len(found),
         lost=sum(run.summary.lost or 0 for run, _ in found if loses(run, cause.key)),
-        cells=tuple(dict.fromkeys(run.cell for run, _ in found)),
+        test_cases=tuple(dict.fromkeys(run.test_case for run, _ in found)),
         seeds=tuple(sorted({run.summary.seed for run, _ in found})[:MOST_SEEDS]),
         example=example.summary,
         shortest=shortest,
     )
 
 
-def describe_shortest(shortest: Shortest, folder: Path, home: str = "") -> Counterexample:
-    """Describe a shortest scenario. It is in the batch's `folder`, or in the folder `home` relative to that."""
-    run = home / batch_directory.shortest_run(shortest.cell, shortest.key)
+def describe_shortest(shortest: Shortest, directory: Path, home: str = "") -> Counterexample:
+    """Describe a shortest scenario. It is in the batch's `directory`, or in the directory `home` relative to that."""
+    run = home / batch_directory.shortest_run(shortest.test_case, shortest.key)
     return Counterexample(
-        file=str(home / batch_directory.shortest_file(shortest.cell, shortest.key)),
+        file=str(home / batch_directory.shortest_file(shortest.test_case, shortest.key)),
         faults=shortest.faults,
         operations=shortest.operations,
         complete=shortest.complete,
         repeated=shortest.repeated,
         repeats=shortest.repeats,
-        run=str(run) if (folder / run).is_dir() else None,
+        run=str(run) if (directory / run).is_dir() else None,
     )
 
 
-def nothing_asked(fault_scenarios: Mapping[str, str | None], cells: Sequence[CellResult]) -> list[str]:
-    """Return a gap if none of the cells' `fault_scenarios` applies, or if only probes ran and measured nothing."""
-    if all(fault_scenarios.get(cell.name) == PROBE for cell in cells):
-        states = {copy.state for each in measurements(cells) for copy in each.copies}
+def nothing_asked(
+    fault_scenarios: Mapping[str, str | None], test_cases: Sequence[TestCaseResult]
+) -> list[str]:
+    """Return a gap if none of the test cases' `fault_scenarios` applies, or if only probes ran and measured nothing."""
+    if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
+        states = {copy.state for each in measurements(test_cases) for copy in each.copies}
         return ["these machines let the probe stall no copy"] if states == {"impossible"} else []
-    asked = {cell.state for cell in cells if fault_scenarios.get(cell.name) not in (None, *WITHOUT_FAULTS)}
-    return ["no failure applies"] if asked == {CellState.INAPPLICABLE} else []
+    asked = {
+        test_case.state
+        for test_case in test_cases
+        if fault_scenarios.get(test_case.name) not in (None, *WITHOUT_FAULTS)
+    }
+    return ["no failure applies"] if asked == {TestCaseState.INAPPLICABLE} else []
 
 
-def measurements(cells: Sequence[CellResult]) -> list[Measurement]:
+def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
     """Return what the probes among these test cases have measured."""
-    return [cell.example.measurement for cell in cells if cell.example and cell.example.measurement]
+    return [
+        test_case.example.measurement
+        for test_case in test_cases
+        if test_case.example and test_case.example.measurement
+    ]
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:
@@ -170,17 +188,19 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
         for cause in violations(run):
             groups[run.summary.system, cause.key].append((run, cause))
     for (system, key), found in sorted(groups.items(), key=lambda group: -len(group[1])):
-        cells = {run.cell for run, _ in found}
-        saved = (each for each in batch.shortest if each.key == key and each.cell in cells)
+        test_cases = {run.test_case for run, _ in found}
+        saved = (each for each in batch.shortest if each.key == key and each.test_case in test_cases)
         shortest = min(saved, key=lambda each: each.size, default=None)
-        yield describe_finding(system, found, describe_shortest(shortest, batch.folder) if shortest else None)
+        yield describe_finding(
+            system, found, describe_shortest(shortest, batch.directory) if shortest else None
+        )
 
 
 def _gaps(batch: Batch) -> Iterator[str]:
     if batch.failure:
         yield f"no further runs: {batch.failure}"
     if not batch.record.finished:
-        yield f"the {'night' if batch.record.command == NIGHTLY else 'batch'} has not finished"
+        yield f"the {'nightly run' if batch.record.command == NIGHTLY else 'batch'} has not finished"
     yield from batch.damaged
     yield from _mixed_builds(batch)
 
@@ -192,39 +212,46 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
         if server := run.summary.server:
             builds[f"{server.program} on {run.summary.backend} machines"].add(server.sha256)
         if run.summary.version:
-            builds[f"the server of {run.cell}"].add(run.summary.version)
+            builds[f"the server of {run.test_case}"].add(run.summary.version)
     if batch.record.starts > 1:
         yield from (f"{name} changed between the starts" for name, seen in builds.items() if len(seen) > 1)
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     """Yield what the pages of the runs warn of, each text once and the most frequent first."""
-    cells = defaultdict(list)
+    test_cases = defaultdict(list)
     for run in runs:
         for text in (
-            (*run.summary.warnings, *describe_deaths(run.summary.deaths)) if run.summary.folder else ()
+            (*run.summary.warnings, *describe_unexpected_exits(run.summary.unexpected_exits))
+            if run.summary.directory
+            else ()
         ):
-            cells[text].append(run.cell)
-    for text, names in sorted(cells.items(), key=lambda each: -len(each[1])):
-        where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "cell")
+            test_cases[text].append(run.test_case)
+    for text, names in sorted(test_cases.items(), key=lambda each: -len(each[1])):
+        where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")
         yield f"{plural(len(names), 'run')} in {where}: {text}"
 
 
-_FAILING = (CellState.FAILING, CellState.ERROR, CellState.INCONCLUSIVE)
+_FAILING = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
 
 
 def save(result: BatchResult) -> str | None:
-    """Copy the example of each failed cell and of each finding. Return the folder's name, if there is any."""
-    folder = Path(result.folder)
-    cells = {cell.name: cell.example for cell in result.cells if cell.state in _FAILING}
-    examples = (*cells.values(), *(each.example for each in result.findings if cells.keys() & each.cells))
-    # A cell can fail with runs that passed, if it was to show a planted bug.
+    """Copy the example of each failed test case and of each finding. Return the directory's name, if there is any."""
+    directory = Path(result.directory)
+    test_cases = {
+        test_case.name: test_case.example for test_case in result.test_cases if test_case.state in _FAILING
+    }
+    examples = (
+        *test_cases.values(),
+        *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
+    )
+    # A test case can fail with runs that passed, if it was to show a planted bug.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
-    wanted = (folder / CELLS / f"{name}.yaml" for name in names)
+    wanted = (directory / TEST_CASES / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]
-    with files.explain_write_errors(folder):
-        Manifest(folder).remove(folder / FAILED_SCENARIOS)  # a resumed batch may have fewer failures
+    with files.explain_write_errors(directory):
+        Manifest(directory).remove(directory / FAILED_SCENARIOS)  # a resumed batch may have fewer failures
         for path in sources:
-            files.claim(folder / FAILED_SCENARIOS).mkdir(exist_ok=True)
-            files.write(folder / FAILED_SCENARIOS / path.name, path.read_bytes())
+            files.claim(directory / FAILED_SCENARIOS).mkdir(exist_ok=True)
+            files.write(directory / FAILED_SCENARIOS / path.name, path.read_bytes())
     return FAILED_SCENARIOS if sources else None

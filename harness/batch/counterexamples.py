@@ -29,17 +29,19 @@ REPEATS = 5
 
 
 class ShrinkOrder(Struct, frozen=True, kw_only=True):
-    """The finding `key`, which `scenario` showed in a cell of the batch in the folder `batch`."""
+    """The finding `key`, which `scenario` showed in a test case of the batch in the directory `batch`."""
 
     batch: Path
-    cell: str
+    test_case: str
     subject: str
     key: str
     scenario: Scenario
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
         """Save a scenario as the shortest so far, with `more` fields of its record."""
-        shortest = replace(_measure(scenario, self.key, system=self.subject, cell=self.cell), **more)
+        shortest = replace(
+            _measure(scenario, self.key, system=self.subject, test_case=self.test_case), **more
+        )
         batch_directory.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
@@ -54,7 +56,7 @@ class ShrinkQueue:
     """The findings of a batch that wait to be shrunk. `shrunk` has subject and key of those that need not be."""
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
-        self._folder = batch.folder
+        self._directory = batch.directory
         self._seen = {*shrunk, *((each.system, each.key) for each in batch.shortest if each.complete)}
         self.orders: list[ShrinkOrder] = []
 
@@ -71,19 +73,23 @@ class ShrinkQueue:
         for key in self.new_keys(planned, entry):
             self._seen.add((subject, key))
             order = ShrinkOrder(
-                batch=self._folder, cell=planned.cell, subject=subject, key=key, scenario=planned.scenario
+                batch=self._directory,
+                test_case=planned.test_case,
+                subject=subject,
+                key=key,
+                scenario=planned.scenario,
             )
             order.save(order.scenario)
             self.orders.append(order)
 
 
-def _measure(scenario: Scenario, key: str, *, system: str, cell: str) -> Shortest:
+def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Shortest:
     """Return the record of a scenario that shows the finding `key`."""
     calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
     return Shortest(
         key=key,
         system=system,
-        cell=cell,
+        test_case=test_case,
         faults=len(scenario.faults) + scenario.final_power_cut,
         operations=None if calls is None else len(calls),
         time_limit_s=scenario.time_limit_s,
@@ -98,7 +104,7 @@ class _Trials:
         self._order, self._maker, self._scratch, self._end_s = order, maker, scratch, end_s
         self._began_s, self._run_s = time.monotonic(), 0.0
         self._cut_short = False
-        self._home = order.batch / batch_directory.shortest_run(order.cell, order.key)
+        self._home = order.batch / batch_directory.shortest_run(order.test_case, order.key)
 
     async def shrink_in_simulation(self) -> bool:
         """Return whether the finding recurred in simulation."""
@@ -137,9 +143,9 @@ class _Trials:
         return bool(shown)
 
     async def record(self, scenario: Scenario) -> Path:
-        """Simulate a scenario, and return the folder of its recording."""
-        await self._maker.record(scenario, folder := self._scratch / "recording", self._left_s())
-        return folder
+        """Simulate a scenario, and return the directory of its recording."""
+        await self._maker.record(scenario, directory := self._scratch / "recording", self._left_s())
+        return directory
 
     def _left_s(self) -> float:
         return 0.0 if self._maker.interrupts.stop.is_set() else self._end_s - time.monotonic()
@@ -152,17 +158,17 @@ class _Trials:
         if keep:
             retention.discard(Manifest(self._order.batch), self._home)
         with Scratch(self._scratch) as place:
-            # The page of a run names its folder, so a kept run is made where it stays.
-            folder = self._home if keep else place / "run"
+            # The page of a run names its directory, so a kept run is made where it stays.
+            directory = self._home if keep else place / "run"
             recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(
-                name=folder.name,
-                cell=self._order.cell,
+                name=directory.name,
+                test_case=self._order.test_case,
                 scenario=scenario,
                 purpose=Purpose.AUXILIARY,
                 recording=recording,
             )
-            entry = await self._maker.make(planned, folder, left_s)
+            entry = await self._maker.make(planned, directory, left_s)
         self._run_s = entry.seconds
         if any(cause.key == self._order.key for cause in failed_causes(entry.summary)):
             return True

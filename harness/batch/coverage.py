@@ -22,7 +22,7 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.scenario.generated.fault_plans import overlap
 
 _MANY = 4
@@ -90,30 +90,32 @@ class _Cluster:
         return f"behind {longer}" if longer else "longest"
 
 
-def features(events: Iterable[NodeEvent], episodes: Sequence[Episode]) -> tuple[str, ...]:
+def features(events: Iterable[NodeEvent], injections: Sequence[Injection]) -> tuple[str, ...]:
     """Return the sorted features of a run. `events` must be sorted by time."""
     cluster = _Cluster()
-    found = set(_overlaps(episodes))
+    found = set(_overlaps(injections))
     for event in events:
         if isinstance(event, Stored):
             cluster.stored(event)
         elif not isinstance(event, Applied):
             before, kind = cluster.shape(), cluster.take(event)
-            active = "+".join(sorted({e.fault for e in episodes if _is_active(e, event.at_ns)})) or "nothing"
+            active = (
+                "+".join(sorted({e.fault for e in injections if _is_active(e, event.at_ns)})) or "nothing"
+            )
             found.add(f"{kind}; {before}; during {active}")
     return tuple(sorted(found))
 
 
-def _overlaps(episodes: Sequence[Episode]) -> Iterator[str]:
-    for one, later in permutations((each for each in episodes if each.injection_proven), 2):
+def _overlaps(injections: Sequence[Injection]) -> Iterator[str]:
+    for one, later in permutations((each for each in injections if each.injection_proven), 2):
         if one.fault != later.fault and (one.injected_ns or 0) <= (later.injected_ns or 0) < (
             one.healing_ns or 0
         ):
             yield from (overlap(one.fault, later.fault, a == b) for a in one.targets for b in later.targets)
 
 
-def _is_active(episode: Episode, at_ns: int) -> bool:
-    return episode.from_ns <= at_ns and (episode.until_ns is None or at_ns <= episode.until_ns)
+def _is_active(injection: Injection, at_ns: int) -> bool:
+    return injection.from_ns <= at_ns and (injection.until_ns is None or at_ns <= injection.until_ns)
 
 
 def _rough(count: int) -> str:

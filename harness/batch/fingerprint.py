@@ -21,18 +21,18 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
-"""In a folder, only these files and programs count. Logs and reports change while a night runs."""
+"""In a directory, only these files and programs count. Logs and reports change while a nightly run runs."""
 
 
 class Fingerprints:
-    """Reads each file and folder once, so make a new object to see changes."""
+    """Reads each file and directory once, so make a new object to see changes."""
 
     def __init__(self) -> None:
         self._hash = functools.cache(_hash)
         self._servers = functools.cache(_servers)
 
     def of(self, *scenarios: Scenario) -> str:
-        """Return a hash of Acked, its plug-ins, this host's servers, and the files that the scenarios name.
+        """Return a hash of Acked, its plugins, this host's servers, and the files that the scenarios name.
 
         The hash can't cover a server that is installed on another host.
         """
@@ -43,7 +43,7 @@ class Fingerprints:
 
 @functools.cache
 def _installed() -> tuple[str, ...]:
-    """Return Acked's version, and the hash of each package that has a plug-in."""
+    """Return Acked's version, and the hash of each package that has a plugin."""
     points = (point for group in plugins.GROUPS for point in plugins.points(group))
     names = {"harness", *(point.module.partition(".")[0] for point in points)}
     specs = filter(None, map(importlib.util.find_spec, sorted(names)))
@@ -57,11 +57,11 @@ def _servers(system: str) -> tuple[Path, ...]:
 
 
 def _named(scenario: Scenario) -> Iterator[Path]:
-    """Yield the folder of each `file.py:Name`, and each file or folder that a setting or an option names."""
+    """Yield the directory of each `file.py:Name`, and each file or directory that a setting or an option names."""
     values = [msgspec.to_builtins(msgspec.structs.replace(scenario, name="", description=""))]
     if plugins.is_yaml(scenario.system):
         settings = assembly.build(Path(scenario.system), scenario.settings, dict)
-        values += (str(Path(settings["folder"], text)) for text in ("", *_texts(settings)))
+        values += (str(Path(settings["directory"], text)) for text in ("", *_texts(settings)))
     for text in _texts(values):
         if (file := text.rpartition(":")[0]).endswith(".py"):
             yield Path(file).parent
@@ -87,16 +87,16 @@ def _hash(path: Path) -> str:
     return digest.hexdigest()
 
 
-def _code_in(folder: Path) -> Iterator[Path]:
-    """Yield the code below a folder, without hidden folders, virtual environments and Acked's results."""
+def _code_in(directory: Path) -> Iterator[Path]:
+    """Yield the code below a directory, without hidden directories, virtual environments and Acked's results."""
     seen: set[str] = set()
-    for home, folders, names in os.walk(folder, followlinks=True):
+    for home, directories, names in os.walk(directory, followlinks=True):
         foreign = seen and any(name == "pyvenv.cfg" or name.endswith(files.FILE) for name in names)
         if foreign or os.path.realpath(home) in seen:
-            folders.clear()
+            directories.clear()
             continue
         seen.add(os.path.realpath(home))
-        folders[:] = sorted(name for name in folders if not name.startswith((".", "__pycache__")))
+        directories[:] = sorted(name for name in directories if not name.startswith((".", "__pycache__")))
         for path in (Path(home, name) for name in sorted(names)):
             if os.path.isfile(path) and (_CODE.fullmatch(path.name) or os.access(path, os.X_OK)):  # noqa: PTH113
                 yield path

@@ -1,6 +1,6 @@
-"""What a batch records. These small records stay after the folders of the runs have been pruned.
+"""What a batch records. These small records stay after the directories of the runs have been pruned.
 
-What the runs of a cell amount to, once the known findings are set aside.
+What the runs of a test case amount to, once the known findings are set aside.
 """
 
 import math
@@ -13,7 +13,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from harness.batch.known_findings import KnownFinding, entry_for
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.result import RootCause
 from harness.history.record.summary import RunSummary
 from harness.verdict import Verdict, merge
@@ -23,14 +23,15 @@ NIGHTLY = "nightly"
 Moment = Annotated[datetime, Meta(tz=True)]
 
 FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$")]
-"""A name that can't lead out of its folder, even if the record comes from elsewhere."""
+"""A name that can't lead out of its directory, even if the record comes from elsewhere."""
 
 
-class NightCell(Struct, frozen=True, kw_only=True):
+class NightlyTestCase(Struct, frozen=True, kw_only=True):
     """One scenario on one system and one backend.
 
-    `name` identifies the cell from night to night, so it includes neither a version nor a setting. `system` is the
-    plan's name for the system. Cells that take turns share a `rotation`, which is the number of their entry.
+    `name` identifies the test case from nightly run to nightly run, so it includes neither a version nor a
+    setting. `system` is the plan's name for the system. Test cases that take turns share a `rotation`, which is
+    the number of their entry.
     """
 
     name: FileName
@@ -47,7 +48,7 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     The runner fills in most fields. `PlannedRun.annotate` adds `commit`, `provoked` and `guards`.
     """
 
-    cell: FileName
+    test_case: FileName
     """The name of the test case that the run belongs to."""
     started: Moment
     """The time at which the first attempt started."""
@@ -74,10 +75,10 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class BatchRecord(Struct, frozen=True, kw_only=True):
     """What a batch tests, and its progress.
 
-    In a nightly run, `cells` lists the planned test cases. `harness` is the version of Acked, with the commit if
-    Acked runs from a checkout. `digest` covers everything that the suite must keep for the batch to resume, and
-    `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The journal must hold at least
-    `runs` runs. `missing` counts the runs that it had lost when the batch resumed.
+    In a nightly run, `test_cases` lists the planned test cases. `harness` is the version of Acked, with the
+    commit if Acked runs from a checkout. `digest` covers everything that the suite must keep for the batch to
+    resume, and `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The journal must
+    hold at least `runs` runs. `missing` counts the runs that it had lost when the batch resumed.
     """
 
     command: str = NIGHTLY
@@ -85,7 +86,7 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     digest: str = ""
     tested: str = ""
     harness: str
-    cells: tuple[NightCell, ...] = ()
+    test_cases: tuple[NightlyTestCase, ...] = ()
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
     known: tuple[KnownFinding, ...] = ()
     allow_skipped: bool = False
@@ -109,7 +110,7 @@ class Shortest(Struct, frozen=True, kw_only=True):
 
     key: str
     system: str
-    cell: FileName
+    test_case: FileName
     faults: int
     operations: int | None
     time_limit_s: float
@@ -124,13 +125,13 @@ class Shortest(Struct, frozen=True, kw_only=True):
 
 
 class Batch(Struct, frozen=True, kw_only=True):
-    """The records in a batch's folder. `damaged` describes the files and lines that could not be read.
+    """The records in a batch's directory. `damaged` describes the files and lines that could not be read.
 
     Only the runner knows whether the batch was `interrupted`, and which `failure` kept it from going on.
     """
 
     name: str
-    folder: Path = Path()
+    directory: Path = Path()
     record: BatchRecord
     runs: tuple[JournalEntry, ...] = ()
     shortest: tuple[Shortest, ...] = ()
@@ -139,11 +140,11 @@ class Batch(Struct, frozen=True, kw_only=True):
     failure: str | None = None
 
 
-def by_cell(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalEntry]]:
-    """Group runs by the name of their cell."""
+def by_test_case(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalEntry]]:
+    """Group runs by the name of their test case."""
     grouped = defaultdict(list)
     for run in runs:
-        grouped[run.cell].append(run)
+        grouped[run.test_case].append(run)
     return grouped
 
 
@@ -170,7 +171,7 @@ def loses(run: JournalEntry, key: str) -> bool:
 
 def excuse(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
     """Return the entry that excuses a violation of a run, if there is one."""
-    return entry_for(known, key, run.cell, loses=loses(run, key))
+    return entry_for(known, key, run.test_case, loses=loses(run, key))
 
 
 def unexcused(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
@@ -189,32 +190,34 @@ def judged(run: JournalEntry) -> bool:
     return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (summary.error or summary.interrupted)
 
 
-def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> CellState:
-    """Return the gravest state among the runs of one cell.
+def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> TestCaseState:
+    """Return the gravest state among the runs of one test case.
 
-    A cell that provokes a violation passes if any run shows one. A generated fault often has nothing to act on,
-    so an inconclusive or skipped seed of a search counts only if no seed was judged.
+    A test case that provokes a violation passes if any run shows one. A generated fault often has nothing to act
+    on, so an inconclusive or skipped seed of a search counts only if no seed was judged.
     """
     states = [(run, _state(run, known)) for run in runs]
-    if any(run.provoked and state is CellState.PASSING for run, state in states):
-        return CellState.PASSING
+    if any(run.provoked and state is TestCaseState.PASSING for run, state in states):
+        return TestCaseState.PASSING
     telling = [
         state
         for run, state in states
         if not run.generated or state.verdict is not Verdict.INCONCLUSIVE or violations(run)
     ]
-    return min(telling or (state for _, state in states), key=CellState.rank, default=CellState.NOT_RUN)
+    return min(
+        telling or (state for _, state in states), key=TestCaseState.rank, default=TestCaseState.NOT_RUN
+    )
 
 
-def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> CellState:
+def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> TestCaseState:
     summary = run.summary
     if violations(run):
         rest = [Verdict.PASSED, *(cause.verdict for cause in unexcused(run, known))]
         if summary.error or summary.interrupted:
             rest.append(Verdict.ERROR if summary.error else Verdict.INCONCLUSIVE)
-        return CellState.KNOWN if merge(rest) is Verdict.PASSED else CellState.of(merge(rest))
+        return TestCaseState.KNOWN if merge(rest) is Verdict.PASSED else TestCaseState.of(merge(rest))
     if summary.skipped:
-        return CellState.SKIPPED if summary.applies else CellState.INAPPLICABLE
+        return TestCaseState.SKIPPED if summary.applies else TestCaseState.INAPPLICABLE
     if run.provoked and summary.verdict is not Verdict.ERROR:
-        return CellState.PASSING if summary.verdict is Verdict.FAILED else CellState.INCONCLUSIVE
-    return CellState.FLAKY if summary.flaky else CellState.of(summary.verdict)
+        return TestCaseState.PASSING if summary.verdict is Verdict.FAILED else TestCaseState.INCONCLUSIVE
+    return TestCaseState.FLAKY if summary.flaky else TestCaseState.of(summary.verdict)

@@ -1,12 +1,12 @@
-"""Keeps the folders of runs within a policy of age and size, across the batches in one folder of results.
+"""Keeps the directories of runs within a policy of age and size, across the batches in one directory of results.
 
 Chooses and removes old runs while a batch runs.
 
 When room is short, runs that passed go first. Repetitions of a failure go next, then the examples of known
 findings, and last the newest example of each other failure. Among equals, the oldest goes first.
 
-A folder is removed only if its manifest (`harness.files`) covers the folder and all its files, and no command
-works in it.
+A directory is removed only if its manifest (`harness.files`) covers the directory and all its files, and no
+command works in it.
 """
 
 import functools
@@ -25,8 +25,8 @@ from harness.errors import DamagedError
 from harness.files import Manifest, lock_if_unused, remove_abandoned
 from harness.history import json_lines
 from harness.history.record import run_directory
-from harness.history.record.batch_result import CellState
-from harness.history.record.run_directory import CELLS, RESULTS_FILE
+from harness.history.record.batch_result import TestCaseState
+from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import AGAIN
 from harness.verdict import Verdict
 
@@ -37,7 +37,7 @@ class KeptRun(Struct, frozen=True, kw_only=True):
     Runs with the same `failure` repeat each other. An `excused` run shows only known findings.
     """
 
-    folder: str
+    directory: str
     started: datetime
     verdict: Verdict
     size_bytes: int
@@ -49,18 +49,18 @@ class _Outcome(Struct, frozen=True, kw_only=True):
     verdict: Verdict
 
 
-def describe(folder: Path, started: datetime) -> KeptRun:
-    """Measure a folder that Acked created."""
+def describe(directory: Path, started: datetime) -> KeptRun:
+    """Measure a directory that Acked created."""
     return KeptRun(
-        folder=folder.name,
+        directory=directory.name,
         started=started,
-        verdict=_verdict(folder),
-        size_bytes=sum(status.st_blocks * 512 for _, status in run_directory.contents(folder)),
+        verdict=_verdict(directory),
+        size_bytes=sum(status.st_blocks * 512 for _, status in run_directory.contents(directory)),
     )
 
 
-def _verdict(folder: Path) -> Verdict:
-    if not (file := folder / RESULTS_FILE).is_file():
+def _verdict(directory: Path) -> Verdict:
+    if not (file := directory / RESULTS_FILE).is_file():
         return Verdict.INCONCLUSIVE
     try:
         return json_lines.read_record(file, _Outcome).verdict
@@ -87,16 +87,16 @@ def choose_surplus(
         yield run
 
 
-def remove(folder: Path) -> None:
-    """Remove a run's folder unless it is in use, a copy, or holds foreign files. Raises UsageError on failure."""
-    with files.explain_write_errors(folder), lock_if_unused(folder) as free:
-        manifest = Manifest(folder)
-        if free and manifest.original and not manifest.foreign(folder):
-            manifest.remove(folder)
+def remove(directory: Path) -> None:
+    """Remove a run's directory unless it is in use, a copy, or holds foreign files. Raises UsageError on failure."""
+    with files.explain_write_errors(directory), lock_if_unused(directory) as free:
+        manifest = Manifest(directory)
+        if free and manifest.original and not manifest.foreign(directory):
+            manifest.remove(directory)
 
 
 class KeepPolicy(Struct, frozen=True, kw_only=True):
-    """How much room the folders of runs may take, and how long passed and failed runs stay."""
+    """How much room the directories of runs may take, and how long passed and failed runs stay."""
 
     size_bytes: int
     passed_s: float = math.inf
@@ -104,7 +104,7 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 
 
 class Pruner:
-    """Knows the folders of the runs below `root`, and removes those that the policy does not keep.
+    """Knows the directories of the runs below `root`, and removes those that the policy does not keep.
 
     A copy of a batch is the user's, and is left out.
     """
@@ -113,30 +113,30 @@ class Pruner:
         self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), kept: Iterable[KeptRun] = ()
     ) -> None:
         self._root, self._policy, self._known = root, policy, known
-        self.kept = {run.folder: run for run in kept}
-        """The runs by their folder, which is relative to the root."""
+        self.kept = {run.directory: run for run in kept}
+        """The runs by their directory, which is relative to the root."""
         self._batches: set[Path] = set()
 
     def add_batch(self, batch: Batch) -> None:
-        """Take in the folders of a batch. If the batch is over, that includes what a crash left behind."""
-        folder = batch.folder
-        if not (manifest := Manifest(folder)).original:
+        """Take in the directories of a batch. If the batch is over, that includes what a crash left behind."""
+        directory = batch.directory
+        if not (manifest := Manifest(directory)).original:
             return
-        self._batches.add(folder)
+        self._batches.add(directory)
         for run in batch.runs:
-            self._add_run(folder, run)
-        remove_abandoned(folder)
-        with lock_if_unused(folder) as over:
-            if over and (folder / CELLS).is_dir() and folder / CELLS in manifest:
-                run_directory.remove_leftovers(folder / CELLS)
-                for path in (folder / CELLS).iterdir():
+            self._add_run(directory, run)
+        remove_abandoned(directory)
+        with lock_if_unused(directory) as over:
+            if over and (directory / TEST_CASES).is_dir() and directory / TEST_CASES in manifest:
+                run_directory.remove_leftovers(directory / TEST_CASES)
+                for path in (directory / TEST_CASES).iterdir():
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
                         self._add(path, batch.record.started)
 
-    def add_and_prune(self, folder: Path, run: JournalEntry, now: datetime) -> None:
+    def add_and_prune(self, directory: Path, run: JournalEntry, now: datetime) -> None:
         """Take in a run that has just ended, and make room for it."""
-        if run.summary.folder and folder in self._batches:
-            self._add_run(folder, run)
+        if run.summary.directory and directory in self._batches:
+            self._add_run(directory, run)
             self.prune(now)
 
     def prune(self, now: datetime) -> None:
@@ -151,26 +151,28 @@ class Pruner:
             return too_old(run) or run.size_bytes > policy.size_bytes  # it would push out all others
 
         for run in list(choose_surplus(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)):
-            path = self._root / self.kept.pop(run.folder).folder
+            path = self._root / self.kept.pop(run.directory).directory
             if (manifest := manifest_of(path.parents[1])).original:
                 discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
 
-    def _add_run(self, folder: Path, run: JournalEntry) -> None:
-        failure = " ".join((run.cell, *sorted(cause.key for cause in violations(run))))
-        for path in tries_of(folder, Path(run.summary.folder or "").name.removesuffix(AGAIN)):
-            if run.summary.folder and path.is_dir() and not path.is_symlink():
-                self._add(path, run.started, failure, excused=state_of([run], self._known) is CellState.KNOWN)
+    def _add_run(self, directory: Path, run: JournalEntry) -> None:
+        failure = " ".join((run.test_case, *sorted(cause.key for cause in violations(run))))
+        for path in tries_of(directory, Path(run.summary.directory or "").name.removesuffix(AGAIN)):
+            if run.summary.directory and path.is_dir() and not path.is_symlink():
+                self._add(
+                    path, run.started, failure, excused=state_of([run], self._known) is TestCaseState.KNOWN
+                )
 
     def _add(self, path: Path, started: datetime, failure: str = "", *, excused: bool = False) -> None:
         name, run = self._name(path), describe(path, started)
-        self.kept[name] = replace(run, folder=name, failure=failure, excused=excused)
+        self.kept[name] = replace(run, directory=name, failure=failure, excused=excused)
 
     def _name(self, path: Path) -> str:
         return str(path.relative_to(self._root))
 
 
 def is_plain(run: JournalEntry) -> bool:
-    """Return whether a run's folder shows nothing that a reader must see: no violation, error or doubtful loss."""
+    """Return whether a run's directory shows nothing that a reader must see: no violation, error or doubtful loss."""
     summary = run.summary
     doubtful = (summary.lost or 0) > (summary.permitted or 0)
     return (
@@ -179,9 +181,9 @@ def is_plain(run: JournalEntry) -> bool:
 
 
 def tries_of(batch: Path, name: str) -> Iterator[Path]:
-    """Yield the folders that the first and the second try of a run use."""
+    """Yield the directories that the first and the retry of a run use."""
     for suffix in ("", AGAIN):
-        yield batch / CELLS / (name + suffix)
+        yield batch / TEST_CASES / (name + suffix)
 
 
 def discard_tries(batch: Path, name: str) -> None:
@@ -191,19 +193,19 @@ def discard_tries(batch: Path, name: str) -> None:
             discard(Manifest(batch), path)
 
 
-def discard(batch: Manifest, folder: Path, *, scenario: bool = True) -> None:
-    """Remove the folder of a try and the files beside it, unless the folder is in use or holds foreign files.
+def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
+    """Remove the directory of a try and the files beside it, unless the directory is in use or holds foreign files.
 
     Without `scenario`, the file of the scenario stays, so that the run can be made again.
     """
-    if folder.parent not in batch or (folder.exists() and folder not in batch):
+    if directory.parent not in batch or (directory.exists() and directory not in batch):
         return
-    with files.explain_write_errors(folder):
-        if folder.is_dir() and any(folder.iterdir()):
-            if Manifest(folder).original:
-                remove(folder)
-            elif not batch.foreign(folder):  # a worker sent the files, so the batch's manifest has them
-                batch.remove(folder)
-        if not any(folder.glob("*")):
+    with files.explain_write_errors(directory):
+        if directory.is_dir() and any(directory.iterdir()):
+            if Manifest(directory).original:
+                remove(directory)
+            elif not batch.foreign(directory):  # a worker sent the files, so the batch's manifest has them
+                batch.remove(directory)
+        if not any(directory.glob("*")):
             for suffix in ("", ".stdout", ".stderr", *[".yaml"] * scenario):
-                batch.remove(folder.with_name(folder.name + suffix))
+                batch.remove(directory.with_name(directory.name + suffix))

@@ -1,6 +1,6 @@
 """Runs a suite: keeps the jobs busy with runs and with shrinking.
 
-The rules are elsewhere: `budget` shares the time, `journal` lets a batch resume, `second_try` repeats a run
+The rules are elsewhere: `budget` shares the time, `journal` lets a batch resume, `retry` repeats a run
 without a verdict, and `counterexamples` shrinks.
 """
 
@@ -20,11 +20,11 @@ from harness.batch.counterexamples import ShrinkOrder, ShrinkQueue
 from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
-from harness.batch.retries import SecondTries
+from harness.batch.retries import Retries
 from harness.batch.suite import Budget, PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.errors import AckedError
 from harness.files import remove_abandoned
-from harness.history.record.run_directory import CELLS
+from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 
 SAVE_EVERY_S = 5.0
@@ -57,24 +57,24 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
 
 
 class Runner:
-    """Runs a batch in `folder`, and goes on where the journal ends."""
+    """Runs a batch in `directory`, and goes on where the journal ends."""
 
     def __init__(
         self,
         suite: Suite,
-        folder: Path,
+        directory: Path,
         record: BatchRecord,
         *,
         settings: RunnerSettings,
         maker: Attempts,
         watcher: Watcher,
     ) -> None:
-        self._suite, self._folder, self._record = suite, folder, record
+        self._suite, self._directory, self._record = suite, directory, record
         self._settings, self._maker, self._watcher = settings, maker, watcher
-        before = batch_directory.read(folder)
+        before = batch_directory.read(directory)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
-        self._tries = SecondTries(maker, self._budget, watcher.note)
+        self._tries = Retries(maker, self._budget, watcher.note)
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
         self._tasks: dict[asyncio.Task[None], str] = {}
@@ -101,7 +101,7 @@ class Runner:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
             await self._maker.close()
-            remove_abandoned(self._folder)
+            remove_abandoned(self._directory)
         return self._journal.close(interrupted=self._maker.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
@@ -130,36 +130,36 @@ class Runner:
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
                 self._findings.add(planned, entry)
-            elif record.starts > 1 and (entry := recover_violation(self._folder, planned, record.known)):
+            elif record.starts > 1 and (entry := recover_violation(self._directory, planned, record.known)):
                 self._take_result(planned, entry)
             else:
                 break
         return planned
 
     async def _run(self, planned: PlannedRun) -> None:
-        retention.discard_tries(self._folder, planned.name)  # what a killed batch left of this run
+        retention.discard_tries(self._directory, planned.name)  # what a killed batch left of this run
         self._watcher.started(planned)
-        entry = await self._make(planned, self._folder / CELLS / planned.name)
+        entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
         if not entry.summary.interrupted or is_violation(entry, self._record.known):
             self._take_result(planned, entry)
         elif self._maker.interrupts.stop.is_set() and entry.summary.checks:
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
         else:
-            retention.discard_tries(self._folder, planned.name)
+            retention.discard_tries(self._directory, planned.name)
 
-    async def _make(self, planned: PlannedRun, folder: Path) -> JournalEntry:
-        """Make a run. A simulation without a folder runs again with one if it is the first to show a finding."""
+    async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
+        """Make a run. A simulation without a directory runs again with one if it is the first to show a finding."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
-        entry = await self._tries.make(planned, folder)
-        if earlier and entry.summary.folder is None and self._findings.new_keys(planned, entry):
+        entry = await self._tries.make(planned, directory)
+        if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
             await asyncio.wait(earlier)  # the first seed with a finding is shrunk, not the quickest
-        if entry.summary.folder is None and self._findings.new_keys(planned, entry):
+        if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)
-            shown = await self._maker.make(kept, folder, self._budget.left_s)
-            entry = replace(entry, summary=replace(entry.summary, folder=shown.summary.folder))
+            shown = await self._maker.make(kept, directory, self._budget.left_s)
+            entry = replace(entry, summary=replace(entry.summary, directory=shown.summary.directory))
         return entry
 
     def _take_result(self, planned: PlannedRun, entry: JournalEntry) -> None:
@@ -168,15 +168,15 @@ class Runner:
             return
         self._watcher.ended(planned, entry, self._budget.spent_s)
         if planned.recording is not RecordingPolicy.KEEP and retention.is_plain(entry):
-            retention.discard_tries(self._folder, planned.name)
-            entry = replace(entry, summary=replace(entry.summary, folder=None, checks=()))
+            retention.discard_tries(self._directory, planned.name)
+            entry = replace(entry, summary=replace(entry.summary, directory=None, checks=()))
         self._journal.add(entry)
         self._findings.add(planned, entry)
         if self._settings.pruner:
-            self._settings.pruner.add_and_prune(self._folder, entry, datetime.now(UTC))
+            self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
 
     async def _shrink(self, order: ShrinkOrder, slice_s: float) -> None:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""
-        self._watcher.note(f"shrinking {order.key} in {order.cell}{limit}")
+        self._watcher.note(f"shrinking {order.key} in {order.test_case}{limit}")
         with self._budget.reserve(slice_s):
             await order.shrink(self._maker, slice_s)

@@ -13,11 +13,11 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.planning import BUG
 from harness.history.record import run_state
-from harness.history.record.recording import read_episodes
-from harness.history.record.run_directory import EPISODES_FILE, HISTORY_FILE
+from harness.history.record.recording import read_injections
+from harness.history.record.run_directory import HISTORY_FILE, INJECTIONS_FILE
 from harness.history.recorder import Line
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
@@ -43,7 +43,7 @@ class Trials(Protocol):
         """Run a scenario, and return whether it shows the finding."""
 
     async def record(self, scenario: Scenario) -> Path:
-        """Simulate a scenario, and return the folder of its recording."""
+        """Simulate a scenario, and return the directory of its recording."""
 
 
 async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
@@ -170,7 +170,7 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     if state is None or state.started_ns is None or state.stopped_ns is None:
         return ()
     calls = list(_read_calls(recording / HISTORY_FILE, state.started_ns, scenario.clients))
-    episodes = {episode.id: episode for episode in read_episodes(recording / EPISODES_FILE)}
+    injections = {injection.id: injection for injection in read_injections(recording / INJECTIONS_FILE)}
     waits = any(step.longest_wait_s for step in scenario.faults)
     until_s = round((state.stopped_ns - state.started_ns) / 1e9, 6) if waits else scenario.time_limit_s
     options = {
@@ -181,32 +181,32 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     }
     listed = replace(scenario, workload=SCRIPT, workload_options=options, rate=0.0, quiet_s=0.0)
     if waits:
-        timed = _without_waits(scenario, episodes, state.started_ns)
+        timed = _without_waits(scenario, injections, state.started_ns)
         return replace(listed, faults=timed, time_limit_s=until_s), listed
     faults = tuple(
-        _named(step, episodes.get(index), state.started_ns) for index, step in enumerate(scenario.faults)
+        _named(step, injections.get(index), state.started_ns) for index, step in enumerate(scenario.faults)
     )
     return replace(listed, faults=faults), listed
 
 
-def _named(step: FaultStep, episode: Episode | None, started_ns: int) -> FaultStep:
-    """Return the step with the nodes and the start time of its episode, or unchanged if it hit no node."""
-    if episode is None or not episode.aimed_at:
+def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
+    """Return the step with the nodes and the start time of its injection, or unchanged if it hit no node."""
+    if injection is None or not injection.aimed_at:
         return step
-    at_s = round((episode.from_ns - started_ns) / 1e9, 6)
-    return replace(step, target="+".join(episode.aimed_at), at_s=at_s, bind=None)
+    at_s = round((injection.from_ns - started_ns) / 1e9, 6)
+    return replace(step, target="+".join(injection.aimed_at), at_s=at_s, bind=None)
 
 
 def _without_waits(
-    scenario: Scenario, episodes: Mapping[int, Episode], started_ns: int
+    scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
 ) -> tuple[FaultStep, ...]:
-    """Return the steps that struck in a run, each with the nodes and the times of its episode and no condition."""
+    """Return the steps that struck in a run, each with the nodes and the times of its injection and no condition."""
     return tuple(
         replace(
             scenario.faults[id_],
-            target="+".join(episode.aimed_at) or None,
-            at_s=round((episode.from_ns - started_ns) / 1e9, 6),
-            for_s=round((episode.healing_ns - episode.injected_ns) / 1e9, 6) or None,
+            target="+".join(injection.aimed_at) or None,
+            at_s=round((injection.from_ns - started_ns) / 1e9, 6),
+            for_s=round((injection.healing_ns - injection.injected_ns) / 1e9, 6) or None,
             when=None,
             until=None,
             before=(),
@@ -214,8 +214,10 @@ def _without_waits(
             wait_s=None,
             bind=None,
         )
-        for id_, episode in sorted(episodes.items())
-        if id_ < len(scenario.faults) and episode.injected_ns is not None and episode.healing_ns is not None
+        for id_, injection in sorted(injections.items())
+        if id_ < len(scenario.faults)
+        and injection.injected_ns is not None
+        and injection.healing_ns is not None
     )
 
 

@@ -52,20 +52,20 @@ class SimulationReply(Struct, frozen=True, kw_only=True):
 
 
 def simulate(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run in a temporary folder. An exception, or a repetition that differs, gives an `error`."""
+    """Simulate a run in a temporary directory. An exception, or a repetition that differs, gives an `error`."""
     with _deferred_gc(), Scratch(in_memory()) as scratch:
-        folder = scratch / "run"
+        directory = scratch / "run"
         try:
-            reply = _simulate(request.scenario, folder)
+            reply = _simulate(request.scenario, directory)
             if request.twice:
-                shutil.rmtree(folder)
-                if (again := _simulate(request.scenario, folder).digest) != reply.digest:
+                shutil.rmtree(directory)
+                if (again := _simulate(request.scenario, directory).digest) != reply.digest:
                     raise HarnessError(f"one seed gave two different runs: {reply.digest} and {again}")
         except Exception as error:
-            failed = unjudged(request.scenario, error=f"{type(error).__name__}: {error}")
-            reply = SimulationReply(summary=summarise(failed, folder=None))
-        paths = (path for path in folder.rglob("*") if request.with_files and path.is_file())
-        return replace(reply, files={str(path.relative_to(folder)): path.read_bytes() for path in paths})
+            failed = unchecked_result(request.scenario, error=f"{type(error).__name__}: {error}")
+            reply = SimulationReply(summary=summarise(failed, directory=None))
+        paths = (path for path in directory.rglob("*") if request.with_files and path.is_file())
+        return replace(reply, files={str(path.relative_to(directory)): path.read_bytes() for path in paths})
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
@@ -77,7 +77,7 @@ def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
         faulthandler.cancel_dump_traceback_later()
 
 
-def unjudged(
+def unchecked_result(
     scenario: Scenario, *, skipped: str | None = None, error: str | None = None, interrupted: bool = False
 ) -> RunResult:
     """Return the result of a run that left none of its own."""
@@ -96,19 +96,19 @@ def unjudged(
 
 def features_of(recording: Recording) -> tuple[str, ...]:
     """Return the coverage of a finished run."""
-    return coverage.features(recording.reports.events, recording.episodes) if recording.has_history else ()
+    return coverage.features(recording.reports.events, recording.injections) if recording.has_history else ()
 
 
-def digest(folder: Path) -> str:
+def digest(directory: Path) -> str:
     """Return a hash of the files that a simulated run's scenario determines, names included."""
-    names = (run_directory.HISTORY_FILE, run_directory.EPISODES_FILE, run_directory.RESULTS_FILE)
-    paths = [folder / name for name in names]
-    for name in (node_events.FOLDER, run_directory.LOGS):
-        paths += sorted((folder / name).rglob("*"))
+    names = (run_directory.HISTORY_FILE, run_directory.INJECTIONS_FILE, run_directory.RESULTS_FILE)
+    paths = [directory / name for name in names]
+    for name in (node_events.DIRECTORY, run_directory.LOGS):
+        paths += sorted((directory / name).rglob("*"))
     total = hashlib.sha256()
     for path in filter(Path.is_file, paths):
         with path.open("rb") as file:
-            total.update(bytes(path.relative_to(folder)) + hashlib.file_digest(file, "sha256").digest())
+            total.update(bytes(path.relative_to(directory)) + hashlib.file_digest(file, "sha256").digest())
     return total.hexdigest()[:16]
 
 
@@ -122,17 +122,17 @@ def serve() -> None:
     """Answer the requests on standard input until it ends."""
     requests = sys.stdin.buffer
     with os.fdopen(os.dup(1), "wb") as replies:
-        os.dup2(2, 1)  # a plug-in may print
+        os.dup2(2, 1)  # a plugin may print
         while size := int.from_bytes(requests.read(LENGTH_BYTES)):
             replies.write(frame(simulate(msgspec.json.decode(requests.read(size), type=SimulationRequest))))
             replies.flush()
 
 
-def _simulate(scenario: Scenario, folder: Path) -> SimulationReply:
-    folder.mkdir()
-    recording = Recording(folder, scenario)
-    summary = summarise(lifecycle.perform(recording), folder=None)
-    return SimulationReply(summary=summary, features=features_of(recording), digest=digest(folder))
+def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
+    directory.mkdir()
+    recording = Recording(directory, scenario)
+    summary = summarise(lifecycle.perform(recording), directory=None)
+    return SimulationReply(summary=summary, features=features_of(recording), digest=digest(directory))
 
 
 @contextlib.contextmanager

@@ -15,9 +15,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, BatchRecord, JournalEntry, by_cell
+from harness.batch.records import Batch, BatchRecord, JournalEntry, by_test_case
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, CellResult, CellState
+from harness.history.record.batch_result import BatchResult, TestCaseResult, TestCaseState
 from harness.history.record.summary import AGAIN
 from harness.scenario.scenario import Scenario
 from harness.text import plural
@@ -51,7 +51,7 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
 
     name: str
     """The name of the run and of its directory. Within a batch, one name always means the same scenario."""
-    cell: str
+    test_case: str
     """The name of the test case that the run belongs to."""
     scenario: Scenario
     """The scenario to run, including its seed and backend."""
@@ -101,15 +101,15 @@ class Suite(Protocol):
 
 
 class ListedRuns(Generic[RunT]):
-    """A suite that is known beforehand. With `until_failed`, a violation ends the runs of its cell.
+    """A suite that is known beforehand. With `until_failed`, a violation ends the runs of its test case.
 
-    Raises UsageError if two runs need the same folder.
+    Raises UsageError if two runs need the same directory.
     """
 
     def __init__(self, runs: Iterable[RunT], *, until_failed: bool = False) -> None:
         self.runs = tuple(runs)
-        folders = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
-        if clash := next((name for name, count in folders.items() if count > 1), None):
+        directories = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
+        if clash := next((name for name, count in directories.items() if count > 1), None):
             raise UsageError(f"two runs would be called {clash}: rename one of the scenarios")
         self.scenarios = [each.scenario for each in self.runs]
         self._waiting = list(self.runs)
@@ -123,35 +123,35 @@ class ListedRuns(Generic[RunT]):
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn how a run ended."""
         if self._until_failed and entry.summary.verdict is Verdict.FAILED:
-            self._waiting = [each for each in self._waiting if each.cell != planned.cell]
+            self._waiting = [each for each in self._waiting if each.test_case != planned.test_case]
         return entry
 
     def conclude(self, batch: Batch) -> BatchResult:
-        """Return the result. A cell passes only if all its runs were made."""
-        made, planned = by_cell(batch.runs), dict[str, list[PlannedRun]]()
+        """Return the result. A test case passes only if all its runs were made."""
+        made, planned = by_test_case(batch.runs), dict[str, list[PlannedRun]]()
         for each in self.runs:
-            planned.setdefault(each.cell, []).append(each)
-        cells = [_cell(name, runs, made[name]) for name, runs in planned.items()]
-        return conclusion.conclude_batch(batch, cells, gaps=tuple(_unrepeatable(batch.runs)))
+            planned.setdefault(each.test_case, []).append(each)
+        test_cases = [_test_case(name, runs, made[name]) for name, runs in planned.items()]
+        return conclusion.conclude_batch(batch, test_cases, gaps=tuple(_unrepeatable(batch.runs)))
 
 
-def _cell(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalEntry]) -> CellResult:
-    cell = conclusion.conclude_cell(name, made, group=planned[0].scenario.mode)
-    if len(made) < len(planned) and cell.state.verdict is Verdict.PASSED:
+def _test_case(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalEntry]) -> TestCaseResult:
+    test_case = conclusion.conclude_test_case(name, made, group=planned[0].scenario.mode)
+    if len(made) < len(planned) and test_case.state.verdict is Verdict.PASSED:
         headline = f"only {len(made)} of {plural(len(planned), 'run')} were made"
-        return replace(cell, state=CellState.NOT_RUN, headline=headline, why="")
-    return cell
+        return replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, why="")
+    return test_case
 
 
 def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
-    """Name the cells in which one seed gave two different simulations."""
+    """Name the test cases in which one seed gave two different simulations."""
     digests: dict[tuple[str, int], set[str]] = {}
     for run in made:
         if run.digest and not run.summary.interrupted:
-            digests.setdefault((run.cell, run.summary.seed), set()).add(run.digest)
-    for (cell, seed), seen in digests.items():
+            digests.setdefault((run.test_case, run.summary.seed), set()).add(run.digest)
+    for (test_case, seed), seen in digests.items():
         if len(seen) > 1:
-            yield f"seed {seed} of {cell} gave different simulations, which is a defect of the harness"
+            yield f"seed {seed} of {test_case} gave different simulations, which is a defect of the harness"
 
 
 class Budget:

@@ -27,7 +27,7 @@ from harness import files, interpreter
 from harness.batch import simulation
 from harness.batch.simulation import LENGTH_BYTES, SimulationReply, SimulationRequest
 from harness.errors import HarnessError, MissingError, UsageError
-from harness.files import Scratch, in_memory, remove_abandoned, temporary_folder
+from harness.files import Scratch, in_memory, remove_abandoned, temporary_directory
 from harness.installation import pip_command
 from harness.run.interrupts import Interrupted, Interrupts, unless
 
@@ -75,7 +75,7 @@ class LocalWorkers:
         """Kill the workers, and remove what killed workers have left."""
         await asyncio.gather(*map(kill, self._idle))
         self._scratch.close()
-        for home in {self._scratch.path.parent, Path(temporary_folder())}:
+        for home in {self._scratch.path.parent, Path(temporary_directory())}:
             remove_abandoned(home)
 
     async def _start(self) -> asyncio.subprocess.Process:

@@ -137,13 +137,13 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         )
         @click.option("--shrink/--no-shrink", default=None, help="Whether to shrink each finding.")
         @click.option(
-            "--resume", type=options.FOLDER, help="Keep the runs in this folder, and go on with them."
+            "--resume", type=options.DIRECTORY, help="Keep the runs in this directory, and go on with them."
         )
         @click.option("--max-size", type=size_bytes, metavar="SIZE", help="Prune the runs to this size: 2G.")
-        @click.option("--allow-skipped", is_flag=True, help="Leave skipped cells out of the verdict.")
+        @click.option("--allow-skipped", is_flag=True, help="Leave skipped test cases out of the verdict.")
         @options.fail_on
         @click.option(
-            "--results", type=options.FOLDER, default=Path(results), help="The folder of all results."
+            "--results", type=options.DIRECTORY, default=Path(results), help="The directory of all results."
         )
         @options.as_json
         @functools.wraps(command)

@@ -1,4 +1,4 @@
-"""The steps that all commands with a suite share: check the host, open the folder, run, report."""
+"""The steps that all commands with a suite share: check the host, open the directory, run, report."""
 
 import asyncio
 import math
@@ -16,7 +16,7 @@ from harness import files
 from harness.api import sharing
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
-from harness.batch.availability import require_host, trial_folder
+from harness.batch.availability import require_host, trial_directory
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
@@ -29,7 +29,7 @@ from harness.cli.progress import BatchProgress
 from harness.errors import AckedError, UsageError
 from harness.files import hold
 from harness.history.record import run_directory
-from harness.history.record.batch_result import BATCH_FILE, BatchResult, CellState, Section
+from harness.history.record.batch_result import BATCH_FILE, BatchResult, Section, TestCaseState
 from harness.masking import Mask
 from harness.report import batch_report, batch_text, junit, markdown, sequence
 from harness.report.run_page import REPORT_FILE
@@ -47,7 +47,7 @@ _SPARE = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
 class SuiteDefaults(NamedTuple):
     """What a command knows of its suite. `identity` has all that a resumed batch must keep.
 
-    Without a `folder`, a new one is called after `name` and `seed`. `runs` is their number, if that is known.
+    Without a `directory`, a new one is called after `name` and `seed`. `runs` is their number, if that is known.
     `outline` is printed first.
     """
 
@@ -58,12 +58,12 @@ class SuiteDefaults(NamedTuple):
     jobs: int | None = None
     shrink: bool = False
     outline: Sequence[str] = ()
-    folder: Path | None = None
+    directory: Path | None = None
 
 
 def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
-    """Run a suite in a new folder or in that of `--resume`. Print and save the result; return the exit code."""
-    exactly = chosen.resume or defaults.folder
+    """Run a suite in a new directory or in that of `--resume`. Print and save the result; return the exit code."""
+    exactly = chosen.resume or defaults.directory
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
     usual = remote.count if remote else defaults.jobs or options.cpus()
     jobs = _count_jobs({each.backend for each in suite.scenarios}, chosen, usual)
@@ -79,17 +79,17 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     if resumed:
-        folder, record = resumed
+        directory, record = resumed
     else:
-        folder = steps.new_folder(chosen.results, defaults.name, defaults.seed, exactly=exactly)
-    batch_directory.save_record(folder, replace(record, finished=False))
+        directory = steps.new_directory(chosen.results, defaults.name, defaults.seed, exactly=exactly)
+    batch_directory.save_record(directory, replace(record, finished=False))
     pruner = None
     if chosen.max_size is not None:
-        pruner = Pruner(folder, KeepPolicy(size_bytes=chosen.max_size))
-        pruner.add_batch(batch_directory.read(folder))
+        pruner = Pruner(directory, KeepPolicy(size_bytes=chosen.max_size))
+        pruner.add_batch(batch_directory.read(directory))
     shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
-    progress = BatchProgress(display, folder, record, total=defaults.runs, jobs=jobs)
+    progress = BatchProgress(display, directory, record, total=defaults.runs, jobs=jobs)
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
     show(result, display, chosen)
     return exit_code_of(result, chosen)
@@ -118,11 +118,11 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
     if scenario.config is None or scenario.config.answers:
         return ()
     hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.backend) else None
-    assembly.backend(scenario, hosts).refuse_folder(chosen.results)
+    assembly.backend(scenario, hosts).refuse_directory(chosen.results)
     steps.provision([(scenario.backend, scenario.nodes)])
     click.get_current_context().with_resource(sharing.share())
-    with trial_folder(chosen.results) as folder:
-        return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, folder)),)
+    with trial_directory(chosen.results) as directory:
+        return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, directory)),)
 
 
 def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
@@ -163,21 +163,21 @@ def work(
     )
     with progress.show(), sharing.share():
         runner = Runner(
-            suite, progress.folder, progress.record, settings=settings, maker=maker, watcher=progress
+            suite, progress.directory, progress.record, settings=settings, maker=maker, watcher=progress
         )
         return asyncio.run(runner.work())
 
 
 def save(result: BatchResult) -> BatchResult:
     """Write the reports. If that fails, as on a full disk, return the result as an error."""
-    folder, saved = Path(result.folder), result
+    directory, saved = Path(result.directory), result
 
     def write() -> None:
         nonlocal saved
-        steps.record_end(folder)
+        steps.record_end(directory)
         saved = replace(result, failed_scenarios_directory=conclusion.save(result))
-        files.write_json(folder / BATCH_FILE, saved)
-        batch_report.write(folder)
+        files.write_json(directory / BATCH_FILE, saved)
+        batch_report.write(directory)
 
     failure = steps.try_saving(write)
     return with_failure(saved, failure) if failure else saved
@@ -191,29 +191,31 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
 
 def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
     """Print the result. Without a terminal it fits a screen, because each run has had its line."""
-    folder = Path(result.folder)
-    sections = list(batch_text.sections(result, folder))
+    directory = Path(result.directory)
+    sections = list(batch_text.sections(result, directory))
     if display.is_terminal:
         tables, texts = [each for each in sections if each.rows], [each for each in sections if not each.rows]
-        if not tables and len(result.cells) > 1:
-            tables = [batch_text.all_cells(result)]
+        if not tables and len(result.test_cases) > 1:
+            tables = [batch_text.all_test_cases(result)]
         sections = [*tables, *batch_text.tables(result), *texts]
         _show_charts(result, display)
     else:
         sections = list(batch_text.one_screen(sections))
-    for section in (*batch_text.answer(result, folder), *sections):
+    for section in (*batch_text.answer(result, directory), *sections):
         _show_section(section, display)
     display.say(Coloured(result.verdict.upper(), result.verdict), f": {result.headline}")
     for warning in batch_text.caveats(result):
         display.say(f"  warning: {warning}")
     display.say(f"  {result.about}")
     if result.failed_scenarios_directory:
-        display.say(f"  what failed, again: {batch_text.again(folder / result.failed_scenarios_directory)}")
+        display.say(
+            f"  what failed, again: {batch_text.again(directory / result.failed_scenarios_directory)}"
+        )
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
-        resume = [*steps.command_words(), *(() if same else ("--resume", result.folder))]
+        resume = [*steps.command_words(), *(() if same else ("--resume", result.directory))]
         display.say(f"  interrupted; to go on: {shlex.join(Mask().record(resume))}")
-    display.say(steps.last_line(folder, "report"))
+    display.say(steps.last_line(directory, "report"))
     if chosen.as_json:
         print_json(result)
 
@@ -225,28 +227,30 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
     return chosen.fail_on.exit_code(
         result.verdict,
         interrupted=result.interrupted,
-        flaky=any(cell.state is CellState.FLAKY for cell in result.cells),
-        some_passed=any(cell.state.verdict is Verdict.PASSED for cell in result.cells),
+        flaky=any(test_case.state is TestCaseState.FLAKY for test_case in result.test_cases),
+        some_passed=any(test_case.state.verdict is Verdict.PASSED for test_case in result.test_cases),
     )
 
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
-    """Take over the batch in the folder of `--resume`, if it holds one. Raises UsageError."""
+    """Take over the batch in the directory of `--resume`, if it holds one. Raises UsageError."""
     batch_directory.refuse_old_format(path)
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
-    folder = run_directory.find(path)
-    if run_directory.in_progress(folder):
-        raise UsageError(f"--resume {path}: another command still works in this folder")
-    hold(folder)
-    info = run_directory.info_of(folder)
-    advice = f"that was `{shlex.join(info.command)}`" if info else "name another folder"
-    record = batch_directory.resume_record(folder, batch_directory.read(folder).record, record, advice)
-    files.resume(folder)
-    with files.explain_write_errors(folder):  # if this start is killed, the old reports would hide its runs
+    directory = run_directory.find(path)
+    if run_directory.in_progress(directory):
+        raise UsageError(f"--resume {path}: another command still works in this directory")
+    hold(directory)
+    info = run_directory.info_of(directory)
+    advice = f"that was `{shlex.join(info.command)}`" if info else "name another directory"
+    record = batch_directory.resume_record(directory, batch_directory.read(directory).record, record, advice)
+    files.resume(directory)
+    with files.explain_write_errors(
+        directory
+    ):  # if this start is killed, the old reports would hide its runs
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
-            (folder / name).unlink(missing_ok=True)
-    return folder, record
+            (directory / name).unlink(missing_ok=True)
+    return directory, record
 
 
 def _show_section(section: Section, display: Display) -> None:
@@ -265,8 +269,8 @@ def _show_charts(result: BatchResult, display: Display) -> None:
     for finding in result.findings:
         if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
             try:
-                run = steps.open_run(Path(result.folder, shortest.run), trust=False)
-                chart = sequence.drawn(sequence.chart_of(run.folder), display.width - 2)
+                run = steps.open_run(Path(result.directory, shortest.run), trust=False)
+                chart = sequence.drawn(sequence.chart_of(run.directory), display.width - 2)
             except AckedError as error:
                 chart = f"no chart: {error}"
             _show_section(Section(f"The shortest run with {finding.key}", tuple(chart.splitlines())), display)

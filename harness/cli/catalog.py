@@ -1,4 +1,4 @@
-"""The entries of `acked list`. Each entry comes from the plug-in itself, so no second list can go stale.
+"""The entries of `acked list`. Each entry comes from the plugin itself, so no second list can go stale.
 
 The JSON Schemas of the commands' `--json` output, which `acked list schemas` prints.
 """
@@ -24,8 +24,8 @@ from harness.errors import AckedError, SettingError, UsageError
 from harness.fuzz.search import FuzzResult
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.summary import CommandFailure, RunSummary
-from harness.nightly.outcome import NightResult
-from harness.nightly.plan import CellList
+from harness.nightly.outcome import NightlyResult
+from harness.nightly.plan import TestCaseList
 from harness.run import capabilities
 from harness.scenario import assembly, scenario, scenario_file
 from harness.scenario.builtin import known_issues, matrix
@@ -46,9 +46,9 @@ OF_EVERY_STEP = (
     OptionField("when", meaning="a condition for which the fault waits after at_s", allowed=tuple(Condition)),
     OptionField("until", meaning="such a condition, for which the heal waits after for_s"),
     OptionField(
-        "before", meaning="premises for which the fault waits; a run that misses one is inconclusive"
+        "before", meaning="preconditions for which the fault waits; a run that misses one is inconclusive"
     ),
-    OptionField("during", meaning="such premises, for which the heal waits"),
+    OptionField("during", meaning="such preconditions, for which the heal waits"),
     OptionField("wait_s", WAIT_S, meaning="the longest wait for each condition"),
     OptionField(
         "optional", False, meaning="leave the step out if it waits in vain, or has nothing to act on"
@@ -103,7 +103,7 @@ def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[s
 def _list_plugins(
     group: str, describe: Callable[[str, str], _Draft], name: str | None, *, extra: Collection[str] = ()
 ) -> list[CatalogueEntry]:
-    """Describe the plug-ins of a group. A broken one is an error only if the user named it."""
+    """Describe the plugins of a group. A broken one is an error only if the user named it."""
     what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
     drafts = []
     for each in (name,) if name and ".py" in name else _choose(what, name, names):
@@ -118,14 +118,14 @@ def _list_plugins(
 
 
 def _describe_plugin(group: str, name: str) -> _Draft:
-    """Describe a plug-in by the paragraphs of its docstring."""
+    """Describe a plugin by the paragraphs of its docstring."""
     text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "Its author gave no description.")
     paragraphs = [" ".join(paragraph.split()) for paragraph in text.split("\n\n")]
     return CatalogueEntry(name=name, description=paragraphs), None
 
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
-    """Build a plug-in without options. Return it, or None if it requires an option, and its options."""
+    """Build a plugin without options. Return it, or None if it requires an option, and its options."""
     survey, made = OptionSurvey(), None
     try:
         made = make(survey)
@@ -135,12 +135,12 @@ def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionFie
 
 
 def _describe_fault(group: str, name: str) -> _Draft:
-    """Describe a fault, with the abilities that it needs of machines with its default options."""
+    """Describe a fault, with the capabilities that it needs of machines with its default options."""
     entry, _ = _describe_plugin(group, name)
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
     needs = source.needs
-    of_backend = tuple(ability for ability in needs if isinstance(ability, type))
+    of_backend = tuple(capability for capability in needs if isinstance(capability, type))
     given = ", ".join(f"{field.name}: …" for field in fields if field.required)
     facts = {
         "needs": "; ".join(map(capabilities.describe, of_backend)),
@@ -180,7 +180,7 @@ def _describe_mode(mode: Mode) -> _Draft:
     contract = assembly.system(scenario).contract()
     entry = CatalogueEntry(
         name=mode,
-        description=[f"An acknowledged write is {contract.promise}."],
+        description=[f"An acknowledged write is {contract.guarantee}."],
         facts={
             "loss permitted": "; or ".join(TEXTS[permit] for permit in contract.permits),
             "election needs": contract.election,
@@ -196,7 +196,7 @@ def _list_scenarios(name: str | None) -> list[CatalogueEntry]:
     drafts: dict[str, Callable[[], _Draft]] = {
         each: partial(_describe_fault_scenario, each) for each in FAULT_SCENARIOS
     }
-    for file, text in matrix.textbook_texts():
+    for file, text in matrix.example_texts():
         stem = file.removesuffix(".yaml")
         drafts[stem] = partial(_describe_example, stem, text)
     for path, known in sorted(known_issues.catalogue(), key=lambda each: each[0].stem):
@@ -284,7 +284,7 @@ RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, BatchResult)),
     "verify": ("The output of acked verify --json", (VerifyResult,)),
     "check": ("The output of acked check --json", (RunSummary, BatchResult)),
-    "nightly": ("The output of acked nightly --json", (NightResult, CellList)),
+    "nightly": ("The output of acked nightly --json", (NightlyResult, TestCaseList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
 }
 """The title of each schema, and the records that its command may print."""

@@ -29,7 +29,7 @@ _STYLES = {
     Verdict.INCONCLUSIVE: "yellow",
     Verdict.ERROR: "magenta",
     Verdict.FAILED: "bold red",
-    "not judged": "dim",
+    "not applicable": "dim",
 }
 
 _OUTCOME = re.compile(rf"(?:  \S+  +|  )?({'|'.join(_STYLES)})(?=:|  )", re.IGNORECASE)
@@ -151,26 +151,26 @@ class Display:
     def table(
         self, title: str, columns: Sequence[str], rows: Iterable[Iterable[str]], *, spare: Sequence[str] = ()
     ) -> None:
-        """Print a table, whose cells wrap between words.
+        """Print a table, whose row texts wrap between words.
 
         If the table is too wide, the columns in `spare` are left out, in that order. If that is not enough, each
         row becomes a paragraph.
         """
         from rich.table import Table
 
-        cells = [dict(zip(columns, map(_text, row), strict=True)) for row in rows]
-        texts = {name: [row[name].plain for row in cells] for name in columns}
+        row_texts = [dict(zip(columns, map(_text, row), strict=True)) for row in rows]
+        texts = {name: [row[name].plain for row in row_texts] for name in columns}
         widths = _column_widths(texts, self.width, spare)
         self._console.print(_text(title), style="bold", soft_wrap=True)
         if not widths:
-            for first, *others in (row.items() for row in cells):
+            for first, *others in (row.items() for row in row_texts):
                 self.say(first[1].plain)
                 self.say("  " + "; ".join(f"{name}: {text}" for name, text in others if text))
             return
         table = Table(box=None, padding=(0, 1), pad_edge=False)
         for name, width in widths.items():
             table.add_column(_text(name), width=width)
-        for row in cells:
+        for row in row_texts:
             table.add_row(*(row[name] for name in widths))
         self._console.print(table)
 
@@ -202,14 +202,14 @@ def _text(value: str) -> "Text":
 def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequence[str]) -> dict[str, int]:
     """Return the width of each column of a table, so that no word is broken. Return nothing if that can't be done.
 
-    `texts` has the cells by the name of their column. `Display.table` explains `spare`.
+    `texts` has the row texts by the name of their column. `Display.table` explains `spare`.
     """
     from rich.cells import cell_len
 
     wanted, widths = {}, {}
-    for name, cells in texts.items():
-        wanted[name] = max(map(cell_len, (name, *cells)))
-        widths[name] = max(cell_len(word) for cell in (name, *cells) for word in cell.split(" "))
+    for name, row_texts in texts.items():
+        wanted[name] = max(map(cell_len, (name, *row_texts)))
+        widths[name] = max(cell_len(word) for cell in (name, *row_texts) for word in cell.split(" "))
 
     def room() -> int:
         return width - sum(widths.values()) - 2 * (len(widths) - 1)

@@ -23,13 +23,15 @@ class Finite(click.FloatRange):
 
 PATH = click.Path(path_type=Path)
 FILE = click.Path(path_type=Path, dir_okay=False)
-FOLDER = click.Path(path_type=Path, file_okay=False)
+DIRECTORY = click.Path(path_type=Path, file_okay=False)
 COUNT = click.IntRange(min=1)
 SEED = click.IntRange(min=0)
 SECONDS = Finite(min=0, min_open=True)
 
 as_json = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on standard output.")
-results = click.option("--results", type=FOLDER, default=Path("runs"), help="The folder that holds the runs.")
+results = click.option(
+    "--results", type=DIRECTORY, default=Path("runs"), help="The directory that holds the runs."
+)
 jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
 trust = click.option("--trust", is_flag=True, help="Allow the run's scenario to run code and commands.")
 modes = click.option("--mode", "modes", multiple=True, metavar="MODE", help="Only this mode (repeatable).")

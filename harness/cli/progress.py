@@ -1,6 +1,6 @@
 """The progress of a batch: a line for each finished run, and on a terminal the runs in progress.
 
-The live views of runs. They read folders, because other processes make the runs.
+The live views of runs. They read directories, because other processes make the runs.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from harness.batch.records import BatchRecord, JournalEntry, state_of
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.cli.display import Coloured, Display, LiveView
 from harness.history.record import run_directory, run_state
-from harness.history.record.run_directory import CELLS
+from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.run_state import RunProgress
 from harness.history.record.summary import AGAIN, RunSummary
 from harness.report import overview, summary_text
@@ -28,12 +28,12 @@ from harness.verdict import Verdict
 
 
 class BatchProgress:
-    """Shows the progress of a batch in `folder`, which makes `total` runs if that is known."""
+    """Shows the progress of a batch in `directory`, which makes `total` runs if that is known."""
 
     def __init__(
-        self, display: Display, folder: Path, record: BatchRecord, *, total: int | None, jobs: int
+        self, display: Display, directory: Path, record: BatchRecord, *, total: int | None, jobs: int
     ) -> None:
-        self.folder, self.record = folder, record
+        self.directory, self.record = directory, record
         self._display, self._total, self._jobs = display, total, jobs
         self._origin_s = time.monotonic() - record.spent_s
         self._running: dict[str, None] = {}
@@ -62,7 +62,11 @@ class BatchProgress:
         self._verdicts[entry.summary.verdict] += 1
         if self._total and not entry.summary.skipped:
             self._seconds.append(entry.seconds)
-        if entry.summary.folder or planned.recording is RecordingPolicy.KEEP or not self._display.is_terminal:
+        if (
+            entry.summary.directory
+            or planned.recording is RecordingPolicy.KEEP
+            or not self._display.is_terminal
+        ):
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
             state = state_of([entry], self.record.known)
             outcome = entry.summary.outcome if entry.provoked else state.outcome
@@ -85,11 +89,13 @@ class BatchProgress:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
         failovers = plural(run.failovers, "failover")
-        figures = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}, {failovers}"
+        statistics = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}, {failovers}"
         if run.fault:
-            figures = ", ".join(filter(None, (figures, summary_text.stop(run), summary_text.left_out(run))))
+            statistics = ", ".join(
+                filter(None, (statistics, summary_text.stop(run), summary_text.left_out(run)))
+            )
         headline = "" if run.verdict is Verdict.PASSED else f": {overview.headline(run)}"
-        return f", {figures}, {entry.seconds:.1f} s{headline}"
+        return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
         """Estimate from the finished runs how long the others will take. Say nothing of a minute or less."""
@@ -105,10 +111,12 @@ class BatchProgress:
             verdicts and f": {verdicts}"
         )
         head += f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()
-        folders = (
-            self.folder / CELLS / (name + again) for name in list(self._running) for again in ("", AGAIN)
+        directories = (
+            self.directory / TEST_CASES / (name + again)
+            for name in list(self._running)
+            for again in ("", AGAIN)
         )
-        return LiveView(screen=[head, *(line for folder in folders for line in in_short(folder))])
+        return LiveView(screen=[head, *(line for directory in directories for line in in_short(directory))])
 
 
 def _title(run: RunSummary) -> str:
@@ -130,9 +138,9 @@ _PHASES = {
 }
 
 
-def run_view(folder: Path) -> LiveView:
-    """Return the view of the run in a folder."""
-    now = run_state.latest(folder)
+def run_view(directory: Path) -> LiveView:
+    """Return the view of the run in a directory."""
+    now = run_state.latest(directory)
     if now is None:
         return LiveView()
     rows = [
@@ -152,12 +160,12 @@ def run_view(folder: Path) -> LiveView:
     )
 
 
-def in_short(folder: Path) -> list[str]:
-    """Return a few lines on the run in a folder, or none if no run is in progress there."""
-    running = (folder / "run.json").is_file() and run_directory.in_progress(folder)
-    if not running or (now := run_state.latest(folder)) is None:
+def in_short(directory: Path) -> list[str]:
+    """Return a few lines on the run in a directory, or none if no run is in progress there."""
+    running = (directory / "run.json").is_file() and run_directory.in_progress(directory)
+    if not running or (now := run_state.latest(directory)) is None:
         return []
-    first, *rest = _in_short(folder.name, now)
+    first, *rest = _in_short(directory.name, now)
     return [first, *(f"  {each}" for each in rest)]
 
 

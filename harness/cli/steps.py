@@ -1,4 +1,4 @@
-"""Steps that the commands on runs share: make or open the folder, catch signals, save and print the result."""
+"""Steps that the commands on runs share: make or open the directory, catch signals, save and print the result."""
 
 import sys
 import traceback
@@ -22,14 +22,14 @@ from harness.run.interrupts import Interrupts
 from harness.verdict import exit_code
 
 
-def new_folder(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
-    """Create the command's folder, below `results` or at `exactly`, and record the command line in `run.json`."""
+def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
+    """Create the command's directory, below `results` or at `exactly`, and record the command line in `run.json`."""
     now = datetime.now(UTC)
-    folder = (
+    directory = (
         run_directory.create_exactly(exactly) if exactly else run_directory.create(results, name, seed, now)
     )
-    files.write_json(folder / "run.json", run_directory.describe(seed, command_words(), now))
-    return folder.resolve()
+    files.write_json(directory / "run.json", run_directory.describe(seed, command_words(), now))
+    return directory.resolve()
 
 
 def command_words() -> list[str]:
@@ -37,10 +37,10 @@ def command_words() -> list[str]:
     return [*click.get_current_context().find_root().command_path.split(), *sys.argv[1:]]
 
 
-def record_end(folder: Path) -> None:
+def record_end(directory: Path) -> None:
     """Record in `run.json` that the command ends now."""
-    if info := run_directory.info_of(folder):
-        files.write_json(folder / "run.json", run_directory.ended(info, datetime.now(UTC)))
+    if info := run_directory.info_of(directory):
+        files.write_json(directory / "run.json", run_directory.ended(info, datetime.now(UTC)))
 
 
 def provision(needs: Iterable[tuple[str, int]]) -> None:
@@ -54,9 +54,9 @@ def provision(needs: Iterable[tuple[str, int]]) -> None:
 
 
 def open_run(path: Path, *, trust: bool) -> Recording:
-    """Open the folder that the user named. Without `trust`, refuse a run whose scenario loads code."""
+    """Open the directory that the user named. Without `trust`, refuse a run whose scenario loads code."""
     run = Recording(run_directory.find(path))
-    if not trust and (run.folder / run_directory.SCENARIO_FILE).is_file():
+    if not trust and (run.directory / run_directory.SCENARIO_FILE).is_file():
         run.refuse_code()
     return run
 
@@ -83,9 +83,9 @@ def try_saving(save: Callable[[], object]) -> str | None:
     return message
 
 
-def with_traceback(error: PluginError, folder: Path) -> PluginError:
-    """Save the plug-in's traceback in the folder, and return an error that names the file."""
-    file = folder / run_directory.ERROR_FILE
+def with_traceback(error: PluginError, directory: Path) -> PluginError:
+    """Save the plugin's traceback in the directory, and return an error that names the file."""
+    file = directory / run_directory.ERROR_FILE
     files.write(file, Mask().text("".join(traceback.format_exception(error.__cause__))).encode())
     return PluginError(f"{error}; the traceback is in {file}")
 
@@ -93,20 +93,20 @@ def with_traceback(error: PluginError, folder: Path) -> PluginError:
 def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     """Print the result of one run and return the exit code."""
     lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
-    unjudged = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
-    if unjudged and (run.folder / run_directory.HISTORY_FILE).is_file():
-        lines.append(f"  not judged; {check_hint(run)}")
-    lines.append(last_line(run.folder, "page"))
-    print_result(summary.summarise(result, folder=run.folder), lines, as_json=as_json)
+    unchecked = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
+    if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
+        lines.append(f"  not applicable; {check_hint(run)}")
+    lines.append(last_line(run.directory, "page"))
+    print_result(summary.summarise(result, directory=run.directory), lines, as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 
-def last_line(folder: Path, label: str) -> str:
-    """Return the line that ends a result: the path of the page, or of the folder if there is no page."""
-    page = folder / "report.html"
-    return f"{label}: {page}" if page.is_file() else f"kept in {folder}"
+def last_line(directory: Path, label: str) -> str:
+    """Return the line that ends a result: the path of the page, or of the directory if there is no page."""
+    page = directory / "report.html"
+    return f"{label}: {page}" if page.is_file() else f"kept in {directory}"
 
 
 def check_hint(run: Recording) -> str:
     """Return the advice for a run that ended before it was judged."""
-    return f"`{check_command(run.folder, run.scenario)}` judges what was recorded"
+    return f"`{check_command(run.directory, run.scenario)}` judges what was recorded"

@@ -2,7 +2,7 @@
 
 `acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
 traceback and exit with status 1, which here means *failed*. These streams drop the output instead. Everything
-prints through them: click, rich, argparse, plug-ins and the interpreter.
+prints through them: click, rich, argparse, plugins and the interpreter.
 """
 
 import errno

@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.history.record.batch_result import BatchResult, Section
 from harness.randomness import Draws, derive
@@ -48,7 +48,8 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
 class Fuzzing:
     """A search over `limit` seeds from `first` on. None leaves the limit to the budget.
 
-    Each of the `modes` that the user named is a cell, and must be judged. Otherwise all seeds are one cell.
+    Each of the `modes` that the user named is a test case, and must be judged. Otherwise all seeds are one test
+    case.
     """
 
     def __init__(
@@ -61,21 +62,22 @@ class Fuzzing:
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the next seed."""
         planned = self._search.next()
-        return replace(planned, cell=planned.scenario.mode.value) if planned and self._modes else planned
+        return replace(planned, test_case=planned.scenario.mode.value) if planned and self._modes else planned
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn the coverage of a seed."""
         return self._search.take(planned, entry)
 
     def conclude(self, batch: Batch) -> FuzzResult:
-        """Return the result. Inconclusive seeds count only if no seed of their cell was judged."""
-        runs = by_cell(batch.runs)
-        cells = [
-            conclusion.conclude_cell(name, runs[name], group="search") for name in self._modes or [ANY_MODE]
+        """Return the result. Inconclusive seeds count only if no seed of their test case was judged."""
+        runs = by_test_case(batch.runs)
+        test_cases = [
+            conclusion.conclude_test_case(name, runs[name], group="search")
+            for name in self._modes or [ANY_MODE]
         ]
         missing = self._limit and len(batch.runs) < self._limit
         gaps = [f"only {len(batch.runs)} of {self._limit} seeds ran"] if missing else []
-        result = conclusion.conclude_batch(batch, cells, gaps=gaps)
+        result = conclusion.conclude_batch(batch, test_cases, gaps=gaps)
         verdicts = Counter(run.summary.verdict for run in batch.runs)
         counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
@@ -84,7 +86,7 @@ class Fuzzing:
         result = replace(
             result,
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
-            certainty={},  # the runs without a folder lack what would weaken it
+            confidence={},  # the runs without a directory lack what would weaken it
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
                 Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
@@ -135,7 +137,7 @@ def _groups(coverage: Mapping[str, int]) -> tuple[CoverageGroup, ...]:
 
 
 ANY_MODE: Final = "any-mode"
-"""The cell of a search's runs."""
+"""The test case of a search's runs."""
 
 ROUND: Final = 40
 """The number of runs in a round."""
@@ -205,7 +207,7 @@ class Search:
             )
         return PlannedRun(
             name=f"seed-{seed}",
-            cell=ANY_MODE,
+            test_case=ANY_MODE,
             scenario=scenario,
             purpose=Purpose.FUZZING,
             recording=recording,

@@ -42,7 +42,7 @@ FORMATS: Mapping[str, Callable[[Mapping[str, Any]], bytes]] = {
 def export(history: History, path: Path, target: str) -> None:
     """Write a history in one of the `FORMATS`.
 
-    Raises FolderError if the disk is full, and UsageError if the file cannot be written for another reason.
+    Raises DirectoryError if the disk is full, and UsageError if the file cannot be written for another reason.
     """
     with files.explain_write_errors(path), path.open("wb") as file:
         file.writelines(FORMATS[target](fields) + b"\n" for fields in _jepsen_maps(history))

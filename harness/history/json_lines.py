@@ -1,4 +1,4 @@
-"""Reads the JSON and JSON Lines files in a run's folder."""
+"""Reads the JSON and JSON Lines files in a run's directory."""
 
 import contextlib
 import os

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Struct
 
 from harness import files
-from harness.errors import DamagedError, FolderError, HarnessError
+from harness.errors import DamagedError, DirectoryError, HarnessError
 from harness.history.history import Invocation, Origin, Outcome, Reply, Whole
 from harness.history.json_lines import DAMAGE
 
@@ -43,17 +43,17 @@ class LineFile:
         self._error: OSError | None = None
 
     def append(self, line: bytes) -> None:
-        """Add a line, given without its newline. Raises FolderError if an earlier write failed."""
+        """Add a line, given without its newline. Raises DirectoryError if an earlier write failed."""
         self.check()
         self._pending.append(line)
         if len(self._pending) >= MOST_PENDING:
             self.drain()
 
     def check(self) -> None:
-        """Raise FolderError if an earlier write failed."""
+        """Raise DirectoryError if an earlier write failed."""
         if self._error is not None:
             reason = self._error.strerror or self._error
-            raise FolderError(f"{self.path}: {reason}; what was recorded before stays readable")
+            raise DirectoryError(f"{self.path}: {reason}; what was recorded before stays readable")
 
     def drain(self) -> None:
         """Write the pending lines. If that fails, the next `append` or `check` raises."""
@@ -69,7 +69,7 @@ class LineFile:
                 self._error = error
 
     def close(self) -> None:
-        """Write the pending lines and close the file. Raises FolderError if any write failed."""
+        """Write the pending lines and close the file. Raises DirectoryError if any write failed."""
         self.drain()
         try:
             self._file.close()
@@ -105,12 +105,12 @@ class Spool:
             self._thread.start()
 
     def open(self, path: Path) -> LineFile:
-        """Create a file. Raises FolderError on failure."""
+        """Create a file. Raises DirectoryError on failure."""
         try:
             files.claim(path).parent.mkdir(parents=True, exist_ok=True)
             return self.adopt(path, path.open("wb", buffering=0))
         except OSError as error:
-            raise FolderError(f"{path}: {error.strerror or error}") from error
+            raise DirectoryError(f"{path}: {error.strerror or error}") from error
 
     def adopt(self, path: Path, file: BinaryIO) -> LineFile:
         """Wrap an open, unbuffered file. `path` names the file in error messages."""
@@ -124,7 +124,7 @@ class Spool:
             file.drain()
 
     def close(self) -> None:
-        """Close every file, then raise the first FolderError if there was one."""
+        """Close every file, then raise the first DirectoryError if there was one."""
         self._stop.set()
         if self._thread is not None:
             self._thread.join()
@@ -132,7 +132,7 @@ class Spool:
         for file in self._files:
             try:
                 file.close()
-            except FolderError as error:
+            except DirectoryError as error:
                 errors.append(error)
         self._files.clear()
         if errors:
@@ -198,7 +198,7 @@ class Line(
 class Recorder:
     """Writes a history while the clients run.
 
-    Every method raises FolderError if the file is no longer writable, and HarnessError if a value cannot be
+    Every method raises DirectoryError if the file is no longer writable, and HarnessError if a value cannot be
     encoded as JSON.
     """
 

@@ -1,4 +1,4 @@
-"""The folders of nights: finds them, begins or resumes one, and removes an old one."""
+"""The directories of nightly runs: finds them, begins or resumes one, and removes an old one."""
 
 import itertools
 from datetime import datetime, timedelta
@@ -9,28 +9,31 @@ from msgspec.structs import replace
 from harness import files
 from harness.batch import batch_directory, retention
 from harness.batch.records import NIGHTLY, BatchRecord
-from harness.errors import FolderError, UsageError
+from harness.errors import DirectoryError, UsageError
 from harness.files import Manifest, lock_if_unused
 from harness.history.record import run_directory
-from harness.history.record.run_directory import CELLS, LATEST, PROGRESS_FILE
-from harness.nightly.plan import NightPlan
+from harness.history.record.run_directory import LATEST, PROGRESS_FILE, TEST_CASES
+from harness.nightly.plan import NightlyPlan
 
 RESUME_WITHIN = timedelta(hours=12)
-"""An unnamed night resumes only within this time. Otherwise the rest of its budget would replace a whole night."""
+"""An unnamed nightly run resumes only within this time. Otherwise the rest of its budget would replace a whole nightly run."""
 
 
-def nights_in(root: Path) -> list[Path]:
-    """Return the folders in `root` that have the readable record of a night, oldest first.
+def nightly_runs_in(root: Path) -> list[Path]:
+    """Return the directories in `root` that have the readable record of a nightly run, oldest first.
 
-    `latest` never counts, although `scp -r` and artifact stores turn that link into a copy of the newest night.
+    `latest` never counts, although `scp -r` and artifact stores turn that link into a copy of the newest nightly
+    run.
     """
     found = [
-        (record.started, folder)
-        for folder in root.glob("*")
-        if folder.name != LATEST and not folder.is_symlink() and (record := batch_directory.record_in(folder))
+        (record.started, directory)
+        for directory in root.glob("*")
+        if directory.name != LATEST
+        and not directory.is_symlink()
+        and (record := batch_directory.record_in(directory))
         if record.command == NIGHTLY
     ]
-    return [folder for _, folder in sorted(found)]
+    return [directory for _, directory in sorted(found)]
 
 
 def unreadable_in(root: Path) -> list[Path]:
@@ -42,76 +45,82 @@ def unreadable_in(root: Path) -> list[Path]:
     ]
 
 
-def open_night(root: Path, plan: NightPlan, name: str | None, now: datetime) -> tuple[Path, BatchRecord]:
+def open_nightly_run(
+    root: Path, plan: NightlyPlan, name: str | None, now: datetime
+) -> tuple[Path, BatchRecord]:
     """Begin or resume a nightly run, and return its directory and its record. The caller has locked `root`."""
-    scenarios = [each.scenario for each in plan.cells]
+    scenarios = [each.scenario for each in plan.test_cases]
     record = replace(
-        batch_directory.new_record(NIGHTLY, scenarios, plan.cells, budget_s=plan.budget_s, now=now),
+        batch_directory.new_record(NIGHTLY, scenarios, plan.test_cases, budget_s=plan.budget_s, now=now),
         plan=plan.name,
-        cells=tuple(each.cell for each in plan.cells),
-        fixed_seeds={each.name: each.fixed_seeds for each in plan.cells},
+        test_cases=tuple(each.test_case for each in plan.test_cases),
+        fixed_seeds={each.name: each.fixed_seeds for each in plan.test_cases},
         known=plan.known,
         allow_skipped=plan.allow_skipped,
     )
     with files.explain_write_errors(root):
-        folder = root / (name or _unfinished(root, record) or _new_name(root, now))
-        if old := _make_room(folder):
-            record = batch_directory.resume_record(folder, old, record, "name another --night")
+        directory = root / (name or _unfinished(root, record) or _new_name(root, now))
+        if old := _make_room(directory):
+            record = batch_directory.resume_record(directory, old, record, "name another --name")
             if old.finished:
                 record = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
         try:
-            with files.explain_write_errors(folder):
-                files.begin(folder)
-            batch_directory.save_record(folder, record)
-        except FolderError:
+            with files.explain_write_errors(directory):
+                files.begin(directory)
+            batch_directory.save_record(directory, record)
+        except DirectoryError:
             if not old:
-                Manifest(folder).remove(folder)
+                Manifest(directory).remove(directory)
             raise
-        run_directory.point_latest(root, nights_in(root)[-1])
-    return folder, record
+        run_directory.point_latest(root, nightly_runs_in(root)[-1])
+    return directory, record
 
 
-def remove_if_old(folder: Path, plan: NightPlan, now: datetime) -> None:
-    """Remove a night of the plan if it is too old and not in use. Files that Acked did not make stay."""
-    record = batch_directory.record_in(folder)
-    if not record or not plan.made(record) or (now - record.updated).total_seconds() < plan.keep.nights_s:
+def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
+    """Remove a nightly run of the plan if it is too old and not in use. Files that Acked did not make stay."""
+    record = batch_directory.record_in(directory)
+    if (
+        not record
+        or not plan.made(record)
+        or (now - record.updated).total_seconds() < plan.keep.nightly_runs_s
+    ):
         return
-    with files.explain_write_errors(folder), lock_if_unused(folder) as over:
-        if not over or not (manifest := Manifest(folder)).original:
+    with files.explain_write_errors(directory), lock_if_unused(directory) as over:
+        if not over or not (manifest := Manifest(directory)).original:
             return
-        for path in list(folder.glob(f"{CELLS}/*")):
+        for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
         # The record is removed late, because without it no later start would continue the removal.
         for path in sorted(
-            folder.iterdir(), key=lambda path: (path.name == files.FILE, path.name == PROGRESS_FILE)
+            directory.iterdir(), key=lambda path: (path.name == files.FILE, path.name == PROGRESS_FILE)
         ):
-            if path.name != CELLS or not any(path.glob("*")):
+            if path.name != TEST_CASES or not any(path.glob("*")):
                 manifest.remove(path)
-        if not any(folder.iterdir()):
-            folder.rmdir()
+        if not any(directory.iterdir()):
+            directory.rmdir()
 
 
-def _make_room(folder: Path) -> BatchRecord | None:
-    """Create a night's folder if needed, and return its record. Raises UsageError if it holds something else."""
-    record = batch_directory.record_in(folder)
-    of_night = record is not None and record.command == NIGHTLY
-    filled = any(path.name != files.FILE for path in folder.glob("[!.]*"))
-    if folder.name == LATEST or folder.is_symlink() or (filled and not of_night):
-        raise UsageError(f"{folder}: not the folder of a night, or damaged; name another --night")
-    folder.mkdir(exist_ok=True)
+def _make_room(directory: Path) -> BatchRecord | None:
+    """Create a nightly run's directory if needed, and return its record. Raises UsageError if it holds something else."""
+    record = batch_directory.record_in(directory)
+    of_nightly_run = record is not None and record.command == NIGHTLY
+    filled = any(path.name != files.FILE for path in directory.glob("[!.]*"))
+    if directory.name == LATEST or directory.is_symlink() or (filled and not of_nightly_run):
+        raise UsageError(f"{directory}: not the directory of a nightly run, or damaged; name another --name")
+    directory.mkdir(exist_ok=True)
     return record
 
 
 def _unfinished(root: Path, new: BatchRecord) -> str | None:
-    for folder in [each for each in nights_in(root) if Manifest(each).original][-1:]:
-        if (old := batch_directory.record_in(folder)) and not old.finished:
+    for directory in [each for each in nightly_runs_in(root) if Manifest(each).original][-1:]:
+        if (old := batch_directory.record_in(directory)) and not old.finished:
             same = (old.digest, old.tested) == (new.digest, new.tested)
             if same and new.started - old.updated < RESUME_WITHIN:
-                return folder.name
+                return directory.name
     return None
 
 
 def _new_name(root: Path, now: datetime) -> str:
-    """Return the time as a name. The date alone would give the same new seeds to two nights."""
+    """Return the time as a name. The date alone would give the same new seeds to two nightly runs."""
     names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
     return next(name for name in names if not (root / name).exists())

@@ -1,4 +1,4 @@
-"""The history of nights: which findings are open, and how each cell last did.
+"""The history of nightly runs: which findings are open, and how each test case last did.
 
 The schedule, the verdict and the history page all use this history, so they cannot disagree about a finding.
 """
@@ -10,13 +10,22 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.batch.known_findings import KnownFinding, entry_for
-from harness.batch.records import Batch, JournalEntry, Shortest, by_cell, judged, loses, state_of, violations
-from harness.history.record.batch_result import CellState
+from harness.batch.records import (
+    Batch,
+    JournalEntry,
+    Shortest,
+    by_test_case,
+    judged,
+    loses,
+    state_of,
+    violations,
+)
+from harness.history.record.batch_result import TestCaseState
 from harness.scenario.builtin.matrix import seed_of
 
 
 class OpenFinding(Struct, frozen=True, kw_only=True):
-    """A finding in one cell. It stays open until its `seed` is judged again in a night that does not show it.
+    """A finding in one test case. It stays open until its `seed` is judged again in a nightly run that does not show it.
 
     If the finding `loses` writes, the seed is one that lost some.
     """
@@ -26,53 +35,59 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     since: str
 
 
-class NightHistory(Struct, frozen=True, kw_only=True):
-    """What some `nights` amount to. Each mapping has the name of a cell as its key, unless it says otherwise.
+class NightlyHistory(Struct, frozen=True, kw_only=True):
+    """What some `nightly_runs` amount to. Each mapping has the name of a test case as its key, unless it says otherwise.
 
-    `harness`, `planned`, `known`, `damaged` and `repeated` are those of the last night.
+    `harness`, `planned`, `known`, `damaged` and `repeated` are those of the last nightly run.
     """
 
-    nights: tuple[str, ...] = ()
+    nightly_runs: tuple[str, ...] = ()
     harness: str = ""
     planned: dict[str, str] = {}
-    """The system of each cell."""
+    """The system of each test case."""
     known: tuple[KnownFinding, ...] = ()
     damaged: tuple[str, ...] = ()
     repeated: dict[str, set[int]] = {}
-    """The seeds that were judged, except the night's many new ones, which no earlier night can have had."""
+    """The seeds that were judged, except the nightly run's many new ones, which no earlier nightly run can have had."""
     tested_at: dict[str, float] = {}
-    states: dict[str, CellState] = {}
+    states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
     lost: dict[str, bool] = {}
-    """The cells that have ever lost writes, each with whether the contract permitted all of these losses."""
+    """The test cases that have ever lost writes, each with whether the contract permitted all of these losses."""
     measured: dict[tuple[str, str], int] = {}
-    """By cell and kind of copy: the fewest copies that an acknowledgement waited for, when last measured."""
+    """By test case and kind of copy: the fewest copies that an acknowledgement waited for, when last measured."""
     open: dict[tuple[str, str], OpenFinding] = {}
-    """By cell and key."""
+    """By test case and key."""
     shortest: tuple[tuple[str, Shortest], ...] = ()
-    """Each with the name of its night."""
+    """Each with the name of its nightly run."""
 
-    def then(self, night: "NightHistory") -> "NightHistory":
-        """Return this history, followed by that of one more night."""
-        found = {at: each for at, each in self.open.items() if each.seed not in night.repeated.get(at[0], ())}
-        for at, each in night.open.items():
+    def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
+        """Return this history, followed by that of one more nightly run."""
+        found = {
+            at: each for at, each in self.open.items() if each.seed not in nightly_run.repeated.get(at[0], ())
+        }
+        for at, each in nightly_run.open.items():
             if at not in found or each.loses > found[at].loses:
                 found[at] = replace(each, since=self.open.get(at, each).since)
         # A closed finding loses its scenario. If the finding returns, another bug may be behind it.
-        wanted = {(night.planned.get(cell), key) for cell, key in found}
+        wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in found}
         shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
-        for home, new in self.shortest + night.shortest:
+        for home, new in self.shortest + nightly_run.shortest:
             at = new.system, new.key
             if at in wanted and (at not in shortest or new.complete or new.size <= shortest[at][1].size):
                 shortest[at] = home, new
         return replace(
-            night,
-            nights=self.nights + night.nights,
-            tested_at=self.tested_at | night.tested_at,
-            states=self.states | night.states,
-            builds=self.builds | night.builds,
-            lost=self.lost | {cell: each and self.lost.get(cell, True) for cell, each in night.lost.items()},
-            measured=self.measured | night.measured,
+            nightly_run,
+            nightly_runs=self.nightly_runs + nightly_run.nightly_runs,
+            tested_at=self.tested_at | nightly_run.tested_at,
+            states=self.states | nightly_run.states,
+            builds=self.builds | nightly_run.builds,
+            lost=self.lost
+            | {
+                test_case: each and self.lost.get(test_case, True)
+                for test_case, each in nightly_run.lost.items()
+            },
+            measured=self.measured | nightly_run.measured,
             open=found,
             shortest=tuple(shortest.values()),
         )
@@ -80,55 +95,55 @@ class NightHistory(Struct, frozen=True, kw_only=True):
     def unresolved(self) -> dict[tuple[str, str], OpenFinding]:
         """Return the open findings of the planned test cases, except those that are known."""
         return {
-            (cell, key): each
-            for (cell, key), each in self.open.items()
-            if cell in self.planned and not entry_for(self.known, key, cell, loses=each.loses)
+            (test_case, key): each
+            for (test_case, key), each in self.open.items()
+            if test_case in self.planned and not entry_for(self.known, key, test_case, loses=each.loses)
         }
 
-    def may_wait(self, cell: str) -> bool:
-        """Return whether a cell may sit out a night: it has no open finding, and its last run did not go wrong."""
-        wrong = (CellState.FAILING, CellState.ERROR, CellState.INCONCLUSIVE)
-        return not self.open_seeds(cell) and self.states.get(cell) not in wrong
+    def may_wait(self, test_case: str) -> bool:
+        """Return whether a test case may sit out a nightly run: it has no open finding, and its last run did not go wrong."""
+        wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
+        return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
 
-    def open_seeds(self, cell: str) -> list[int]:
-        """Return the seeds that showed the open findings of a cell."""
-        return [each.seed for (name, _), each in self.open.items() if name == cell]
+    def open_seeds(self, test_case: str) -> list[int]:
+        """Return the seeds that showed the open findings of a test case."""
+        return [each.seed for (name, _), each in self.open.items() if name == test_case]
 
 
-def history_of(night: Batch) -> NightHistory:
-    """Return the history of one night alone."""
-    facts = NightHistory(
-        nights=(night.name,),
-        harness=night.record.harness,
-        planned={cell.name: cell.system for cell in night.record.cells},
-        known=night.record.known,
-        damaged=night.damaged,
-        shortest=tuple((night.name, each) for each in night.shortest),
+def history_of(nightly_run: Batch) -> NightlyHistory:
+    """Return the history of one nightly run alone."""
+    facts = NightlyHistory(
+        nightly_runs=(nightly_run.name,),
+        harness=nightly_run.record.harness,
+        planned={test_case.name: test_case.system for test_case in nightly_run.record.test_cases},
+        known=nightly_run.record.known,
+        damaged=nightly_run.damaged,
+        shortest=tuple((nightly_run.name, each) for each in nightly_run.shortest),
     )
-    for cell, runs in by_cell(night.runs).items():
-        facts.tested_at[cell] = runs[0].started.timestamp()
-        facts.states[cell] = state_of(runs, night.record.known)
-        facts.builds.update((cell, build_of(run)) for run in runs if judged(run) or violations(run))
+    for test_case, runs in by_test_case(nightly_run.runs).items():
+        facts.tested_at[test_case] = runs[0].started.timestamp()
+        facts.states[test_case] = state_of(runs, nightly_run.record.known)
+        facts.builds.update((test_case, build_of(run)) for run in runs if judged(run) or violations(run))
         if losing := [run.summary for run in runs if lost_in(run)]:
-            facts.lost[cell] = all((each.lost or 0) == (each.permitted or 0) for each in losing)
-        new = set(itertools.islice(new_seeds(night.name, cell), len(runs)))
-        facts.repeated[cell] = {run.summary.seed for run in runs if judged(run)} - new
-    for run in night.runs:
+            facts.lost[test_case] = all((each.lost or 0) == (each.permitted or 0) for each in losing)
+        new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
+        facts.repeated[test_case] = {run.summary.seed for run in runs if judged(run)} - new
+    for run in nightly_run.runs:
         for each in run.summary.measurement.copies if run.summary.measurement else ():
             if (count := each.measured) is not None:
-                facts.measured[run.cell, each.copy] = min(
-                    count, facts.measured.get((run.cell, each.copy), count)
+                facts.measured[run.test_case, each.copy] = min(
+                    count, facts.measured.get((run.test_case, each.copy), count)
                 )
-        for at in ((run.cell, cause.key) for cause in violations(run)):
-            found = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=night.name)
+        for at in ((run.test_case, cause.key) for cause in violations(run)):
+            found = OpenFinding(seed=run.summary.seed, loses=loses(run, at[1]), since=nightly_run.name)
             if at not in facts.open or found.loses > facts.open[at].loses:
                 facts.open[at] = found
     return facts
 
 
-def new_seeds(night: str, cell: str) -> Iterator[int]:
-    """Yield the seeds that only the night of this name gives to a cell."""
-    return (seed_of(number, f"{night}/{cell}") % 2**31 for number in itertools.count())
+def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
+    """Yield the seeds that only the nightly run of this name gives to a test case."""
+    return (seed_of(number, f"{nightly_run}/{test_case}") % 2**31 for number in itertools.count())
 
 
 def lost_in(run: JournalEntry) -> int:

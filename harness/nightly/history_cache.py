@@ -1,7 +1,7 @@
-"""Brings the earlier nights up to date for tonight, without reading all their journals again.
+"""Brings the earlier nightly runs up to date for tonight, without reading all their journals again.
 
-One file in the folder of all nights has an entry for each of them. An entry holds nothing that the journals do not
-say. A night is read again if it has changed or has no entry, as after damage to the file.
+One file in the directory of all nightly runs has an entry for each of them. An entry holds nothing that the
+journals do not say. A nightly run is read again if it has changed or has no entry, as after damage to the file.
 """
 
 import contextlib
@@ -20,9 +20,9 @@ from harness.batch import batch_directory
 from harness.batch.retention import KeptRun, Pruner
 from harness.errors import AckedError
 from harness.nightly import directories, history_page
-from harness.nightly.history import NightHistory, history_of
-from harness.nightly.history_page import NightColumn
-from harness.nightly.plan import NightPlan
+from harness.nightly.history import NightlyHistory, history_of
+from harness.nightly.history_page import NightlyRunColumn
+from harness.nightly.plan import NightlyPlan
 
 FILE = ".earlier.msgpack.z"
 
@@ -30,41 +30,45 @@ FILE = ".earlier.msgpack.z"
 class _Entry(Struct, frozen=True, kw_only=True):
     """A nightly run, its column of the history page, and the directories that the plan may prune."""
 
-    history: NightHistory
-    column: NightColumn
+    history: NightlyHistory
+    column: NightlyRunColumn
     kept: tuple[KeptRun, ...]
 
 
-def recall_and_prune(nights: Sequence[Path], plan: NightPlan, now: datetime) -> tuple[NightHistory, Pruner]:
-    """Return what the `nights` before the last one amount to, and prune all of them. The caller holds the lock."""
-    *before, tonight = nights
-    root, earlier, entries = tonight.parent, NightHistory(), {}
+def recall_and_prune(
+    nightly_runs: Sequence[Path], plan: NightlyPlan, now: datetime
+) -> tuple[NightlyHistory, Pruner]:
+    """Return what the `nightly_runs` before the last one amount to, and prune all of them. The caller holds the lock."""
+    *before, tonight = nightly_runs
+    root, earlier, entries = tonight.parent, NightlyHistory(), {}
     cached = _load(root / FILE)
-    for folder in before:
-        stamp = _stamp(folder, plan)
-        entry = cached.get(stamp) or _read(folder, plan, earlier)
+    for directory in before:
+        stamp = _stamp(directory, plan)
+        entry = cached.get(stamp) or _read(directory, plan, earlier)
         earlier = earlier.then(entry.history)
-        directories.remove_if_old(folder, plan, now)
-        entries[stamp] = replace(entry, kept=tuple(run for run in entry.kept if (root / run.folder).is_dir()))
+        directories.remove_if_old(directory, plan, now)
+        entries[stamp] = replace(
+            entry, kept=tuple(run for run in entry.kept if (root / run.directory).is_dir())
+        )
     pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
-    if plan.made((night := batch_directory.read(tonight)).record):
-        pruner.add_batch(night)
+    if plan.made((nightly_run := batch_directory.read(tonight)).record):
+        pruner.add_batch(nightly_run)
     pruner.prune(now)
-    with contextlib.suppress(AckedError):  # on a full disk, the next start reads the nights again
+    with contextlib.suppress(AckedError):  # on a full disk, the next start reads the nightly runs again
         files.write(root / FILE, zlib.compress(msgspec.msgpack.encode(entries), 1))
     return earlier, pruner
 
 
-def recall_all(root: Path, plan: NightPlan) -> Iterator[tuple[Path, NightHistory, NightColumn]]:
+def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHistory, NightlyRunColumn]]:
     """Yield the directory, the history and the column of each nightly run in `root`, oldest first."""
-    cached, earlier = _load(root / FILE), NightHistory()
-    for folder in directories.nights_in(root):
-        if entry := cached.get(_stamp(folder, plan)):
+    cached, earlier = _load(root / FILE), NightlyHistory()
+    for directory in directories.nightly_runs_in(root):
+        if entry := cached.get(_stamp(directory, plan)):
             history, column = entry.history, entry.column
         else:
-            night = batch_directory.read(folder)
-            history, column = history_of(night), history_page.column_of(night, earlier)
-        yield folder, history, column
+            nightly_run = batch_directory.read(directory)
+            history, column = history_of(nightly_run), history_page.column_of(nightly_run, earlier)
+        yield directory, history, column
         earlier = earlier.then(history)
 
 
@@ -76,19 +80,19 @@ def _load(path: Path) -> dict[str, _Entry]:
     return {}
 
 
-def _read(folder: Path, plan: NightPlan, earlier: NightHistory) -> _Entry:
-    night, pruner = batch_directory.read(folder), Pruner(folder.parent, plan.keep, plan.known)
-    if plan.made(night.record):
-        pruner.add_batch(night)
-    column = history_page.column_of(night, earlier)
-    return _Entry(history=history_of(night), column=column, kept=tuple(pruner.kept.values()))
+def _read(directory: Path, plan: NightlyPlan, earlier: NightlyHistory) -> _Entry:
+    nightly_run, pruner = batch_directory.read(directory), Pruner(directory.parent, plan.keep, plan.known)
+    if plan.made(nightly_run.record):
+        pruner.add_batch(nightly_run)
+    column = history_page.column_of(nightly_run, earlier)
+    return _Entry(history=history_of(nightly_run), column=column, kept=tuple(pruner.kept.values()))
 
 
-def _stamp(night: Path, plan: NightPlan) -> str:
-    """Return a text that changes when a night goes on or a file changes its size, but not when it is restored."""
+def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
+    """Return a text that changes when a nightly run goes on or a file changes its size, but not when it is restored."""
     records = sorted(
-        (*night.glob(batch_directory.JOURNAL), *night.glob(f"{batch_directory.SHORTEST}/*.json"))
+        (*nightly_run.glob(batch_directory.JOURNAL), *nightly_run.glob(f"{batch_directory.SHORTEST}/*.json"))
     )
     sizes = [(path.name, path.lstat().st_size) for path in records]
-    state = night.name, batch_directory.record_in(night), sizes, plan.name, plan.known
+    state = nightly_run.name, batch_directory.record_in(nightly_run), sizes, plan.name, plan.known
     return hashlib.sha256(ascii(state).encode()).hexdigest()[:16]

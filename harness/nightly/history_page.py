@@ -14,12 +14,12 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from harness import files
-from harness.batch.records import Batch, by_cell, state_of
+from harness.batch.records import Batch, by_test_case, state_of
 from harness.errors import UsageError
-from harness.history.record.batch_result import CellState
-from harness.history.record.run_directory import CELLS
+from harness.history.record.batch_result import TestCaseState
+from harness.history.record.run_directory import TEST_CASES
 from harness.nightly import directories, outcome
-from harness.nightly.history import NightHistory
+from harness.nightly.history import NightlyHistory
 from harness.report import pages
 from harness.report.run_page import REPORT_FILE
 from harness.verdict import Verdict
@@ -33,7 +33,7 @@ _SIGNATURE = b'<meta name="generator" content="acked nightly">'
 class CaseResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A test case in one nightly run."""
 
-    state: CellState
+    state: TestCaseState
     headline: str
     commit: str = ""
     """The commit of the system under test. It is empty unless the plan names the system's `source`."""
@@ -41,7 +41,7 @@ class CaseResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The directories of the runs that have this state. They may have been deleted."""
 
 
-class NightColumn(Struct, frozen=True, kw_only=True):
+class NightlyRunColumn(Struct, frozen=True, kw_only=True):
     """The results of one nightly run, with its test cases by name."""
 
     started: datetime
@@ -50,12 +50,12 @@ class NightColumn(Struct, frozen=True, kw_only=True):
     cases: Mapping[str, CaseResult]
 
 
-class _Night(NamedTuple):
+class _NightlyRun(NamedTuple):
     """A nightly run on the page. `unresolved` has the test case and the key of each finding that it left open."""
 
-    folder: Path
-    history: NightHistory
-    column: NightColumn
+    directory: Path
+    history: NightlyHistory
+    column: NightlyRunColumn
     unresolved: frozenset[tuple[str, str]]
     report: str | None
     links: Mapping[str, str | None]
@@ -64,24 +64,28 @@ class _Night(NamedTuple):
 class _Regression(NamedTuple):
     """Since when a test case fails. It `may_be_older` if the last good run did not use a failing seed."""
 
-    last_good: _Night | None
-    first_bad: _Night
+    last_good: _NightlyRun | None
+    first_bad: _NightlyRun
     may_be_older: bool
 
 
-def column_of(night: Batch, earlier: NightHistory) -> NightColumn:
+def column_of(nightly_run: Batch, earlier: NightlyHistory) -> NightlyRunColumn:
     """Return the column of a nightly run, which need not have finished."""
-    result, runs, cases = outcome.conclude(night, earlier), by_cell(night.runs), {}
-    for cell in result.cells:
-        alike = [run for run in runs[cell.name] if state_of([run], night.record.known) is cell.state]
-        cases[cell.name] = CaseResult(
-            state=cell.state,
-            headline="" if cell.state is CellState.PASSING else cell.headline,
+    result, runs, cases = outcome.conclude(nightly_run, earlier), by_test_case(nightly_run.runs), {}
+    for test_case in result.test_cases:
+        alike = [
+            run
+            for run in runs[test_case.name]
+            if state_of([run], nightly_run.record.known) is test_case.state
+        ]
+        cases[test_case.name] = CaseResult(
+            state=test_case.state,
+            headline="" if test_case.state is TestCaseState.PASSING else test_case.headline,
             commit=alike[0].commit if alike else "",
-            runs=tuple(Path(run.summary.folder).name for run in alike if run.summary.folder),
+            runs=tuple(Path(run.summary.directory).name for run in alike if run.summary.directory),
         )
     started = result.started.astimezone(UTC)
-    return NightColumn(started=started, verdict=result.verdict, headline=result.headline, cases=cases)
+    return NightlyRunColumn(started=started, verdict=result.verdict, headline=result.headline, cases=cases)
 
 
 def refuse_foreign_page(root: Path) -> None:
@@ -97,24 +101,28 @@ def refuse_foreign_page(root: Path) -> None:
 
 
 def write(
-    root: Path, plan: str, recalled: Iterable[tuple[Path, NightHistory, NightColumn]], *, link_runs: bool
+    root: Path,
+    plan: str,
+    recalled: Iterable[tuple[Path, NightlyHistory, NightlyRunColumn]],
+    *,
+    link_runs: bool,
 ) -> None:
-    """Write the page for the `recalled` nightly runs, which come oldest first. Raises UsageError or FolderError.
+    """Write the page for the `recalled` nightly runs, which come oldest first. Raises UsageError or DirectoryError.
 
     A result links to the report of one of its runs. Without `link_runs`, or if these reports have been deleted,
     it links to the report of the nightly run.
     """
-    nights = list(_nights(recalled, link_runs=link_runs))[::-1]
-    if not nights:
+    nightly_runs = list(_nightly_runs(recalled, link_runs=link_runs))[::-1]
+    if not nightly_runs:
         return
-    planned = nights[0].column.cases
-    regressions = {name: found for name in sorted(planned) if (found := _regression(name, nights))}
-    names = sorted({name for night in nights for name in night.column.cases})
-    names.sort(key=lambda name: planned[name].state.rank() if name in planned else len(CellState))
+    planned = nightly_runs[0].column.cases
+    regressions = {name: found for name in sorted(planned) if (found := _regression(name, nightly_runs))}
+    names = sorted({name for nightly_run in nightly_runs for name in nightly_run.column.cases})
+    names.sort(key=lambda name: planned[name].state.rank() if name in planned else len(TestCaseState))
     page = pages.render(
         "history.html",
         plan=plan,
-        nights=nights,
+        nightly_runs=nightly_runs,
         names=sorted(names, key=lambda name: name not in regressions),
         regressions=regressions,
         unreadable=[path.parent.name for path in directories.unreadable_in(root)],
@@ -123,46 +131,48 @@ def write(
     files.write(root / FILE, page.encode())
 
 
-def _nights(
-    recalled: Iterable[tuple[Path, NightHistory, NightColumn]], *, link_runs: bool
-) -> Iterator[_Night]:
-    so_far = NightHistory()
-    for folder, history, column in recalled:
-        so_far, report, links = so_far.then(history), _link(folder), {}
+def _nightly_runs(
+    recalled: Iterable[tuple[Path, NightlyHistory, NightlyRunColumn]], *, link_runs: bool
+) -> Iterator[_NightlyRun]:
+    so_far = NightlyHistory()
+    for directory, history, column in recalled:
+        so_far, report, links = so_far.then(history), _link(directory), {}
         for name, case in column.cases.items():
-            of_runs = (_link(folder, CELLS, run) for run in case.runs if link_runs)
+            of_runs = (_link(directory, TEST_CASES, run) for run in case.runs if link_runs)
             links[name] = next(filter(None, of_runs), report)
-        yield _Night(folder, history, column, frozenset(so_far.unresolved()), report, links)
+        yield _NightlyRun(directory, history, column, frozenset(so_far.unresolved()), report, links)
 
 
-def _link(night: Path, *below: str) -> str | None:
+def _link(nightly_run: Path, *below: str) -> str | None:
     """Return the relative address of a report, or None if it is missing or is reached by a symbolic link."""
-    path = Path(night.name, *below, REPORT_FILE)
-    file = night.parent.resolve() / path
+    path = Path(nightly_run.name, *below, REPORT_FILE)
+    file = nightly_run.parent.resolve() / path
     if os.path.realpath(file) == str(file) and os.access(file, os.R_OK) and file.is_file():
         return quote(os.fsencode(path))
     return None
 
 
-def _regression(name: str, nights: Sequence[_Night]) -> _Regression | None:
-    """Return since when a test case fails, or None if it does not fail. The `nights` come newest first.
+def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression | None:
+    """Return since when a test case fails, or None if it does not fail. The `nightly_runs` come newest first.
 
     A nightly run is good only if it passed and left no violation open. So an error, or a pass without the failing
     seed, is neither good nor bad. A run that showed a current violation is bad, even if it was known then.
     """
-    current = {finding for finding in nights[0].unresolved if finding[0] == name}
+    current = {finding for finding in nightly_runs[0].unresolved if finding[0] == name}
     if not current:
         return None
     good = bad = None
-    for night in nights:
-        if (case := night.column.cases.get(name)) is None:
+    for nightly_run in nightly_runs:
+        if (case := nightly_run.column.cases.get(name)) is None:
             continue
-        if case.state is CellState.FAILING or not current.isdisjoint(night.history.open):
-            bad = night
+        if case.state is TestCaseState.FAILING or not current.isdisjoint(nightly_run.history.open):
+            bad = nightly_run
         elif (
-            bad and case.state.verdict is Verdict.PASSED and all(cell != name for cell, _ in night.unresolved)
+            bad
+            and case.state.verdict is Verdict.PASSED
+            and all(test_case != name for test_case, _ in nightly_run.unresolved)
         ):
-            good = night
+            good = nightly_run
             break
     assert bad is not None, "some nightly run has shown each open finding"
     seeds = bad.history.open_seeds(name)

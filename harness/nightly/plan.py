@@ -1,6 +1,7 @@
-"""The plan of a night. `plan_file` reads it from YAML, and `docs/how-to/run-every-night.md` explains it.
+"""The plan of a nightly run. `plan_file` reads it from YAML, and `docs/how-to/run-nightly.md` explains it.
 
-Reads the plan of a night, and builds the scenario of every cell, so that all mistakes show before it starts.
+Reads the plan of a nightly run, and builds the scenario of every test case, so that all mistakes show before it
+starts.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ from harness.api.contract import Mode
 from harness.api.system import System
 from harness.batch import availability, known_findings
 from harness.batch.known_findings import KnownFinding
-from harness.batch.records import BatchRecord, NightCell
+from harness.batch.records import BatchRecord, NightlyTestCase
 from harness.batch.retention import KeepPolicy
 from harness.errors import MissingError, UsageError
 from harness.history.record import run_directory
@@ -39,20 +40,20 @@ DAY_S = 86_400
 USUAL_SHRINK = 0.2
 
 
-class CellList(Struct, frozen=True, forbid_unknown_fields=True):
+class TestCaseList(Struct, frozen=True, forbid_unknown_fields=True):
     """The output of `acked nightly --list --json`."""
 
-    cells: tuple[NightCell, ...]
+    test_cases: tuple[NightlyTestCase, ...]
 
 
-class PlannedCell(Struct, frozen=True, kw_only=True):
-    """A cell with everything that its runs need. `new_seeds` is None if only the budget limits them.
+class PlannedTestCase(Struct, frozen=True, kw_only=True):
+    """A test case with everything that its runs need. `new_seeds` is None if only the budget limits them.
 
-    With a `fuzz_target`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` cell
-    has a planted bug, and passes once a seed fails.
+    With a `fuzz_target`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` test
+    case has a planted bug, and passes once a seed fails.
     """
 
-    cell: NightCell
+    test_case: NightlyTestCase
     scenario: Scenario
     commit: str = ""
     share: float = 1.0
@@ -72,8 +73,8 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The name of the cell."""
-        return self.cell.name
+        """The name of the test case."""
+        return self.test_case.name
 
     @property
     def least_s(self) -> float:
@@ -81,17 +82,17 @@ class PlannedCell(Struct, frozen=True, kw_only=True):
         return 1.0 if assembly.is_simulator(self.scenario.backend) else self.scenario.time_limit_s
 
 
-class NightsPolicy(KeepPolicy, frozen=True, kw_only=True):
-    """How much room the folders of runs may take, and how long runs and whole nights stay."""
+class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
+    """How much room the directories of runs may take, and how long runs and whole nightly runs stay."""
 
     size_bytes: int = 2 * 10**9
     passed_s: float = 2 * DAY_S
     failed_s: float = 30 * DAY_S
-    nights_s: int = 180 * DAY_S
+    nightly_runs_s: int = 180 * DAY_S
 
 
-class NightPlan(Struct, frozen=True, kw_only=True):
-    """What a night runs, and within which limits. `shrink` is the part of the budget that shrinking may take."""
+class NightlyPlan(Struct, frozen=True, kw_only=True):
+    """What a nightly run runs, and within which limits. `shrink` is the part of the budget that shrinking may take."""
 
     name: str
     budget_s: float
@@ -99,17 +100,17 @@ class NightPlan(Struct, frozen=True, kw_only=True):
     run_limit_s: float | None = None
     shrink: float = USUAL_SHRINK
     allow_skipped: bool = False
-    keep: NightsPolicy = NightsPolicy()
+    keep: NightlyKeepPolicy = NightlyKeepPolicy()
     known: tuple[KnownFinding, ...] = ()
-    cells: tuple[PlannedCell, ...]
+    test_cases: tuple[PlannedTestCase, ...]
 
     def made(self, record: BatchRecord) -> bool:
-        """Return whether a plan of this name ran the night. Only then may this plan's policy prune it."""
+        """Return whether a plan of this name ran the nightly run. Only then may this plan's policy prune it."""
         return record.plan == self.name
 
-    def fit_to_host(self) -> "NightPlan":
+    def fit_to_host(self) -> "NightlyPlan":
         """Return the plan that generates only the faults that this host can inject. Raises UsageError."""
-        cells = (
+        test_cases = (
             replace(
                 each,
                 fuzz_target=availability.fit(
@@ -118,15 +119,19 @@ class NightPlan(Struct, frozen=True, kw_only=True):
             )
             if each.fuzz_target
             else each
-            for each in self.cells
+            for each in self.test_cases
         )
-        return replace(self, cells=tuple(cells))
+        return replace(self, test_cases=tuple(test_cases))
 
-    def limit_s(self, cell: PlannedCell) -> float:
+    def limit_s(self, test_case: PlannedTestCase) -> float:
         """Return the time after which a run counts as hung."""
-        waits_s = sum(step.longest_wait_s for step in cell.scenario.faults)
-        waits_s += cell.scenario.recovery_s if cell.fuzz_target or cell.scenario.final_power_cut else 0
-        return self.run_limit_s or cell.least_s + waits_s + max(30.0, self.budget_s / 4)
+        waits_s = sum(step.longest_wait_s for step in test_case.scenario.faults)
+        waits_s += (
+            test_case.scenario.recovery_s
+            if test_case.fuzz_target or test_case.scenario.final_power_cut
+            else 0
+        )
+        return self.run_limit_s or test_case.least_s + waits_s + max(30.0, self.budget_s / 4)
 
 
 def _with_unit(parse: Callable[[str], int], least: int = 0) -> Reader[int]:
@@ -153,7 +158,7 @@ _PLAN: Readers = {
 }
 _KEEP: Readers = {
     "size": _with_unit(text.size_bytes),
-    **dict.fromkeys(("passed", "failed", "nights"), _with_unit(text.duration_s)),
+    **dict.fromkeys(("passed", "failed", "nightly_runs"), _with_unit(text.duration_s)),
 }
 _SEEDS: Readers = {
     "fixed": lambda node: tuple(dict.fromkeys(map(fields.integer(0, 2**63 - 1), node.elements))),
@@ -178,13 +183,13 @@ _SYSTEM: Readers = {
 }
 _ATTRIBUTES = {
     "size": "size_bytes",
-    **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nights")},
+    **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nightly_runs")},
     **{key: f"{key}_seeds" for key in _SEEDS},
 }
 """The attributes of the records for those keys that have another name there."""
 
 
-class _MatrixCell(NamedTuple):
+class _MatrixTestCase(NamedTuple):
     """A fault scenario in `scenarios`, or one variant of an element of `faults`."""
 
     column: MatrixColumn
@@ -224,7 +229,7 @@ class _Search(NamedTuple):
     bug: str | None = None
 
     def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
-        """Return the fuzz target of the cell. Raises UsageError."""
+        """Return the fuzz target of the test case. Raises UsageError."""
         named = {each.path[0] for each in changes}
         blank = (
             {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
@@ -245,7 +250,7 @@ class _Search(NamedTuple):
         return scenarios.scenario(1, self.fuzz_target(changes))
 
 
-_Source = Path | _MatrixCell | _Search
+_Source = Path | _MatrixTestCase | _Search
 
 
 class _Offer(NamedTuple):
@@ -268,36 +273,43 @@ Ask = Callable[[Scenario], Sequence[Override]]
 
 
 def load_plan(
-    path: Path, changes: Sequence[Override] = (), of_cells: Sequence[Override] = (), ask: Ask = lambda _: ()
-) -> NightPlan:
-    """Read a plan, with `changes` to it and to each of its cells. Raises UsageError.
+    path: Path,
+    changes: Sequence[Override] = (),
+    of_test_cases: Sequence[Override] = (),
+    ask: Ask = lambda _: (),
+) -> NightlyPlan:
+    """Read a plan, with `changes` to it and to each of its test cases. Raises UsageError.
 
     Paths in the plan are relative to the file.
     """
     root = overrides.applied(yaml_document.read(yaml_document.read_text(path), str(path)), changes)
     validator = Validator(root, "a plan", path.parent)
     values: dict[str, Any] = {"name": path.stem} | _table(root, _PLAN, validator)
-    validator.require(root, "budget", "say how long the night may take, such as 30m or 6h")
+    validator.require(root, "budget", "say how long the nightly run may take, such as 30m or 6h")
     if "known" in values:
         values["known"] = known_findings.load(path.parent / values["known"])
-    keep = NightsPolicy(**_table(root["keep"], _KEEP, validator))
+    keep = NightlyKeepPolicy(**_table(root["keep"], _KEEP, validator))
     seeds = _table(root["seeds"], _SEEDS, validator)
-    cells: dict[str, PlannedCell] = {}
+    test_cases: dict[str, PlannedTestCase] = {}
     for number, entry in enumerate(root["matrix"].elements, 1):
-        for cell in _cells(entry, number, seeds, of_cells, validator, ask=ask):
-            if cells.setdefault(cell.name, cell) is not cell:
-                validator.reject(entry, f"two cells are called {cell.name}; give one system another `name`")
-    if not cells and not validator.problems:
-        validator.reject(root["matrix"], "has no cell; add an entry such as {scenarios: [failover.yaml]}")
+        for test_case in _test_cases(entry, number, seeds, of_test_cases, validator, ask=ask):
+            if test_cases.setdefault(test_case.name, test_case) is not test_case:
+                validator.reject(
+                    entry, f"two test cases are called {test_case.name}; give one system another `name`"
+                )
+    if not test_cases and not validator.problems:
+        validator.reject(
+            root["matrix"], "has no test case; add an entry such as {scenarios: [failover.yaml]}"
+        )
     validator.finish()
-    return NightPlan(**values, keep=keep, cells=tuple(cells.values()))
+    return NightlyPlan(**values, keep=keep, test_cases=tuple(test_cases.values()))
 
 
 def _table(node: YamlNode, readers: Readers, validator: Validator) -> dict[str, Any]:
     return {_ATTRIBUTES.get(key, key): value for key, value in validator.table(node, readers).items()}
 
 
-def _cells(
+def _test_cases(
     entry: YamlNode,
     number: int,
     seeds: Mapping[str, Any],
@@ -305,8 +317,8 @@ def _cells(
     validator: Validator,
     *,
     ask: Ask,
-) -> Iterator[PlannedCell]:
-    """Yield a cell for each combination of the entry's suite, systems, modes and backends."""
+) -> Iterator[PlannedTestCase]:
+    """Yield a test case for each combination of the entry's suite, systems, modes and backends."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
@@ -326,7 +338,7 @@ def _cells(
     has_all = any(node.value == "all" for node in entry["scenarios"].elements)
 
     def modes_of(source: _Source) -> Sequence[YamlNode]:
-        return entry["modes"].elements or (every_mode if isinstance(source, _MatrixCell) else [])
+        return entry["modes"].elements or (every_mode if isinstance(source, _MatrixTestCase) else [])
 
     combinations = (
         (source, *rest)
@@ -339,14 +351,14 @@ def _cells(
     )
     for source, (system, offer), mode, backend in combinations:
         changes = (*shared, *system.changes, *mode, *backend, *last)
-        column = source.column if isinstance(source, _MatrixCell) else None
+        column = source.column if isinstance(source, _MatrixTestCase) else None
         if column and not column.variant and column.name not in offer.fault_scenarios:
             continue  # another system of the entry has added this fault scenario
         if has_all and source in offered.examples and not _suits(source, offer, changes):
             continue
-        cell = _identity(source, changes, system.name)
-        cell = replace(cell, rotation=number if values.get("rotate") else None)
-        if any(fnmatch.fnmatchcase(cell.name, pattern) for pattern in values.get("exclude", ())):
+        test_case = _identity(source, changes, system.name)
+        test_case = replace(test_case, rotation=number if values.get("rotate") else None)
+        if any(fnmatch.fnmatchcase(test_case.name, pattern) for pattern in values.get("exclude", ())):
             continue
         build = partial(scenario_file.load, source) if isinstance(source, Path) else source.load
         try:
@@ -354,22 +366,26 @@ def _cells(
                 changes = (*changes, *ask(scenario))
                 scenario = build(changes)
         except ScenarioError as error:
-            _note(error.problems, cell, validator)
+            _note(error.problems, test_case, validator)
             continue
         except UsageError as error:
             if isinstance(source, Path):
                 raise
             node = next(entry[key] for key in _SUITES if entry[key].elements)
-            _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], cell, validator)
+            _note([Problem(node.where, node.path, str(error).removeprefix("--bug "))], test_case, validator)
             continue
-        planned = PlannedCell(
-            cell=cell, scenario=scenario, commit=system.commit, share=values.get("share", 1.0), **seeds
+        planned = PlannedTestCase(
+            test_case=test_case,
+            scenario=scenario,
+            commit=system.commit,
+            share=values.get("share", 1.0),
+            **seeds,
         )
         if isinstance(source, _Search):
             planned = replace(
                 planned, fuzz_target=source.fuzz_target(changes), provoked=source.bug is not None
             )
-        elif isinstance(source, _MatrixCell):
+        elif isinstance(source, _MatrixTestCase):
             planned = replace(planned, guards=matrix.guarded(scenario, source.column))
         yield planned
 
@@ -377,9 +393,9 @@ def _cells(
 def _offer_of(changes: Sequence[Override]) -> _Offer:
     system = _last_value(changes, "system") or scenario.DEFAULT_SYSTEM
     try:
-        examples = matrix.textbook_files(system) if plugins.load(System, system).examples else ()
+        examples = matrix.example_files(system) if plugins.load(System, system).examples else ()
         return _Offer(fault_scenarios.of_system(system), examples)
-    except UsageError:  # each cell reports the unknown system, with its line
+    except UsageError:  # each test case reports the unknown system, with its line
         return _Offer(fault_scenarios.FAULT_SCENARIOS)
 
 
@@ -394,11 +410,11 @@ def _last_value(changes: Sequence[Override], field: str) -> str | None:
     return next((str(each.node.plain()) for each in reversed(changes) if each.path == (field,)), None)
 
 
-def _note(problems: Iterable[Problem], cell: NightCell, validator: Validator) -> None:
-    """Record the mistakes of a cell, except those that another cell has shown."""
+def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Validator) -> None:
+    """Record the mistakes of a test case, except those that another test case has shown."""
     seen = {(problem.where, problem.field) for problem in validator.problems}
     validator.problems += [
-        replace(problem, message=f"{problem.message} (in the cell {cell.name})")
+        replace(problem, message=f"{problem.message} (in the test case {test_case.name})")
         for problem in problems
         if (problem.where, problem.field) not in seen
     ]
@@ -425,7 +441,7 @@ def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator
         yield from _scenarios(node, offered, validator)
     for node in faults:
         variants = validator.read(node, lambda each: matrix.every_variant(fields.text(each)))
-        yield from (_MatrixCell(column, validator.base) for column in variants or ())
+        yield from (_MatrixTestCase(column, validator.base) for column in variants or ())
 
 
 def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequence[_Source]:
@@ -438,19 +454,19 @@ def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequenc
         return ()
     if name in ("matrix", "all"):
         usual = fault_scenarios.usual(offered.fault_scenarios)
-        columns = [_MatrixCell(MatrixColumn(each), validator.base) for each in usual]
+        columns = [_MatrixTestCase(MatrixColumn(each), validator.base) for each in usual]
         return (*columns, *offered.examples) if name == "all" else columns
     if name in offered.fault_scenarios:
-        return [_MatrixCell(MatrixColumn(name), validator.base)]
+        return [_MatrixTestCase(MatrixColumn(name), validator.base)]
     return _files(node, name, ("matrix", "all", *offered.fault_scenarios), validator)
 
 
-def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightCell:
-    """Name a cell before its scenario is validated, so that `exclude` can drop an impossible combination."""
+def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightlyTestCase:
+    """Name a test case before its scenario is validated, so that `exclude` can drop an impossible combination."""
     if isinstance(source, Path):
         title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
     else:
-        title = source.column.title if isinstance(source, _MatrixCell) else source.bug or "generated"
+        title = source.column.title if isinstance(source, _MatrixTestCase) else source.bug or "generated"
         document = YamlNode({}, title)
     root = overrides.applied(document, changes)
 
@@ -465,7 +481,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
         "mode": part("mode", "any"),
         "backend": part("backend", scenario.DEFAULT_BACKEND),
     }
-    return NightCell(name=".".join(parts.values()), rotation=None, **parts)
+    return NightlyTestCase(name=".".join(parts.values()), rotation=None, **parts)
 
 
 def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: Validator) -> list[Path]:
@@ -475,7 +491,7 @@ def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: 
         found = [validator.base / name for name in names]
         advice = f"no file; paths start at {validator.base.resolve()}"
     else:
-        files = (*matrix.textbook_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
+        files = (*matrix.example_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
         found = [
             path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]

@@ -1,12 +1,12 @@
-"""Chooses the next run of a night. The choice depends only on the records, so a resumed night simply goes on.
+"""Chooses the next run of a nightly run. The choice depends only on the records, so a resumed nightly run simply goes on.
 
-Every cell gets one run first, beginning with the cell that has been untested longest. The other seeds that are due
-come next, and new seeds last. In both of these phases, the turn goes to the cell that has used the least time for
-its share.
+Every test case gets one run first, beginning with the test case that has been untested longest. The other seeds
+that are due come next, and new seeds last. In both of these phases, the turn goes to the test case that has used
+the least time for its share.
 
-Cells in rotation get their first run after the other cells, unless they may not wait.
+Test cases in rotation get their first run after the other test cases, unless they may not wait.
 
-The suite of a night: the cells of its plan, in the order of the schedule.
+The suite of a nightly run: the test cases of its plan, in the order of the schedule.
 """
 
 import itertools
@@ -20,34 +20,34 @@ from harness.batch.journal import recover_violation
 from harness.batch.known_findings import entry_for
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
-from harness.history.record.run_directory import CELLS, RESULTS_FILE
+from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
 from harness.history.record.summary import AGAIN
 from harness.nightly import outcome
-from harness.nightly.history import NightHistory, new_seeds
-from harness.nightly.outcome import NightResult
-from harness.nightly.plan import NightPlan, PlannedCell
+from harness.nightly.history import NightlyHistory, new_seeds
+from harness.nightly.outcome import NightlyResult
+from harness.nightly.plan import NightlyPlan, PlannedTestCase
 from harness.scenario.builtin.matrix import seed_of
 from harness.verdict import Verdict
 
 MOST_ERRORS = 3
-"""After this many errors, a cell leaves the rest of its time to the other cells."""
+"""After this many errors, a test case leaves the rest of its time to the other test cases."""
 
 
 class NextRun(NamedTuple):
     """A run to make. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
 
-    cell: PlannedCell
+    test_case: PlannedTestCase
     seed: int
     due: bool
 
 
 class _Account:
-    """What a cell has used tonight."""
+    """What a test case has used tonight."""
 
-    def __init__(self, cell: PlannedCell, night: str, earlier: NightHistory) -> None:
-        self.cell = cell
-        self.due = (*earlier.open_seeds(cell.name), *cell.fixed_seeds)
-        new = itertools.islice(new_seeds(night, cell.name), cell.new_seeds)
+    def __init__(self, test_case: PlannedTestCase, nightly_run: str, earlier: NightlyHistory) -> None:
+        self.test_case = test_case
+        self.due = (*earlier.open_seeds(test_case.name), *test_case.fixed_seeds)
+        new = itertools.islice(new_seeds(nightly_run, test_case.name), test_case.new_seeds)
         self._seeds = itertools.chain(self.due, new)
         self._next = next(self._seeds, None)
         self.taken: set[int] = set()
@@ -55,7 +55,7 @@ class _Account:
         self.spent_s = 0.0
         self.retired = False
         self.suspect = False
-        """Whether another cell of the same system has hung."""
+        """Whether another test case of the same system has hung."""
 
     def next_seed(self) -> int | None:
         while self._next in self.taken:
@@ -66,7 +66,7 @@ class _Account:
         """Estimate the duration of a run."""
         if self.finished:
             return self.spent_s / self.finished
-        return self.cell.least_s
+        return self.test_case.least_s
 
     def rank(self) -> tuple[bool, bool, bool, float]:
         used_s = len(self.taken) * self.run_s()  # this includes the runs in progress
@@ -74,33 +74,40 @@ class _Account:
             bool(self.taken),
             bool(self.taken) and self.next_seed() not in self.due,
             self.suspect and not self.taken,
-            used_s / self.cell.share,
+            used_s / self.test_case.share,
         )
 
 
-class NightSchedule:
-    """Hands out the runs of some cells. The new seeds derive from the name of the `night`."""
+class NightlySchedule:
+    """Hands out the runs of some test cases. The new seeds derive from the name of the `nightly_run`."""
 
-    def __init__(self, cells: Iterable[PlannedCell], night: str, earlier: NightHistory) -> None:
+    def __init__(
+        self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
+    ) -> None:
         self._accounts = {
-            cell.name: _Account(cell, night, earlier) for cell in _in_order(list(cells), earlier)
+            test_case.name: _Account(test_case, nightly_run, earlier)
+            for test_case in _in_order(list(test_cases), earlier)
         }
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
         """Return the next run that fits into the time left and needs none of the `busy` backends."""
         for account in sorted(self._accounts.values(), key=_Account.rank):
             seed = account.next_seed()
-            if seed is not None and account.run_s() < left_s and account.cell.scenario.backend not in busy:
-                return NextRun(account.cell, seed, due=seed in account.due or not account.taken)
+            if (
+                seed is not None
+                and account.run_s() < left_s
+                and account.test_case.scenario.backend not in busy
+            ):
+                return NextRun(account.test_case, seed, due=seed in account.due or not account.taken)
         return None
 
     def start(self, turn: NextRun) -> None:
         """Note that a run has started."""
-        self._accounts[turn.cell.name].taken.add(turn.seed)
+        self._accounts[turn.test_case.name].taken.add(turn.seed)
 
     def finish(self, run: JournalEntry) -> None:
-        """Charge a run to its cell. A hang, a skip or the planted bug ends the runs of a cell."""
-        account = self._accounts[run.cell]
+        """Charge a run to its test case. A hang, a skip or the planted bug ends the runs of a test case."""
+        account = self._accounts[run.test_case]
         account.taken.add(run.summary.seed)
         account.finished += 1
         account.spent_s += run.seconds
@@ -109,31 +116,31 @@ class NightSchedule:
         account.retired |= run.provoked and run.summary.verdict is Verdict.FAILED
         if run.hung:
             for other in self._accounts.values():
-                other.suspect |= other.cell.cell.system == account.cell.cell.system
+                other.suspect |= other.test_case.test_case.system == account.test_case.test_case.system
 
 
-def _in_order(cells: list[PlannedCell], earlier: NightHistory) -> list[PlannedCell]:
-    """Order the first runs. In rotation the modes alternate, and a hash mixes the cells that have never run."""
+def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
+    """Order the first runs. In rotation the modes alternate, and a hash mixes the test cases that have never run."""
 
-    def tested_at(cell: PlannedCell) -> float:
-        return earlier.tested_at.get(cell.name, 0.0)
+    def tested_at(test_case: PlannedTestCase) -> float:
+        return earlier.tested_at.get(test_case.name, 0.0)
 
-    steady = sorted((each for each in cells if each.cell.rotation is None), key=tested_at)
-    rotating = [each for each in cells if each.cell.rotation is not None]
+    steady = sorted((each for each in test_cases if each.test_case.rotation is None), key=tested_at)
+    rotating = [each for each in test_cases if each.test_case.rotation is not None]
     urgent, queues = [], defaultdict(list)
-    for each in sorted(rotating, key=lambda cell: (tested_at(cell), seed_of(0, cell.name))):
+    for each in sorted(rotating, key=lambda test_case: (tested_at(test_case), seed_of(0, test_case.name))):
         if earlier.may_wait(each.name):
-            queues[each.cell.rotation, each.cell.mode].append(each)
+            queues[each.test_case.rotation, each.test_case.mode].append(each)
         else:
             urgent.append(each)
     rounds = itertools.zip_longest(*queues.values())
-    return [*urgent, *steady, *(cell for one in rounds for cell in one if cell)]
+    return [*urgent, *steady, *(test_case for one in rounds for test_case in one if test_case)]
 
 
 class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
     """A run that the nightly schedule has chosen."""
 
-    source: PlannedCell
+    source: PlannedTestCase
     """The test case, as the nightly plan describes it."""
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
@@ -143,29 +150,29 @@ class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
         )
 
 
-class NightSuite:
-    """The runs of a plan. `night` has the records so far."""
+class NightlySuite:
+    """The runs of a plan. `nightly_run` has the records so far."""
 
-    def __init__(self, plan: NightPlan, night: Batch, earlier: NightHistory) -> None:
+    def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
-        self._cells = {cell.name: cell for cell in plan.cells}
-        self.scenarios = [cell.scenario for cell in self._cells.values()]
-        self._schedule = NightSchedule(self._cells.values(), night.folder.name, earlier)
-        self._begun = list(dict.fromkeys(self._begun_in(night)))
+        self._test_cases = {test_case.name: test_case for test_case in plan.test_cases}
+        self.scenarios = [test_case.scenario for test_case in self._test_cases.values()]
+        self._schedule = NightlySchedule(self._test_cases.values(), nightly_run.directory.name, earlier)
+        self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 
     def shrunk_findings(self) -> set[tuple[str, str]]:
-        """Return system and key of the findings that earlier nights have shrunk, or that are known."""
+        """Return system and key of the findings that earlier nightly runs have shrunk, or that are known."""
         return {
             (each.system, each.key)
             for _, each in self._earlier.shortest
-            if each.complete or entry_for(self._plan.known, each.key, each.cell)
+            if each.complete or entry_for(self._plan.known, each.key, each.test_case)
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return the runs that an earlier start has made, and then those that the schedule chooses."""
         if self._begun:
             name, seed = self._begun.pop(0)
-            turn = NextRun(self._cells[name], seed, due=True)
+            turn = NextRun(self._test_cases[name], seed, due=True)
         elif (chosen := self._schedule.next(left_s, busy)) is None:
             return None
         else:
@@ -174,37 +181,39 @@ class NightSuite:
         return self._planned(turn)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Charge a run to its cell."""
+        """Charge a run to its test case."""
         self._schedule.finish(entry)
         return entry
 
-    def conclude(self, batch: Batch) -> NightResult:
+    def conclude(self, batch: Batch) -> NightlyResult:
         """Return the result of the nightly run."""
         return outcome.conclude(batch, self._earlier)
 
     def _planned(self, turn: NextRun) -> PlannedRun:
-        cell, fixed = turn.cell, turn.seed in turn.cell.fixed_seeds
-        keep = cell.fuzz_target is None or fixed or turn.seed in self._earlier.open_seeds(cell.name)
+        test_case, fixed = turn.test_case, turn.seed in turn.test_case.fixed_seeds
+        keep = test_case.fuzz_target is None or fixed or turn.seed in self._earlier.open_seeds(test_case.name)
         return ScheduledRun(
-            name=f"{cell.name}-s{turn.seed}",
-            cell=cell.name,
-            scenario=cell.scenario_of(turn.seed),
-            purpose=Purpose.TEST if cell.fuzz_target is None else Purpose.FUZZING,
+            name=f"{test_case.name}-s{turn.seed}",
+            test_case=test_case.name,
+            scenario=test_case.scenario_of(turn.seed),
+            purpose=Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
-            subject=None if cell.provoked else cell.cell.system,
+            subject=None if test_case.provoked else test_case.test_case.system,
             due=turn.due,
-            limit_s=self._plan.limit_s(cell),
-            source=cell,
+            limit_s=self._plan.limit_s(test_case),
+            source=test_case,
         )
 
-    def _begun_in(self, night: Batch) -> Iterator[tuple[str, int]]:
-        """Yield cell and seed of the runs in the journal, and of the violations that just missed it."""
-        yield from ((run.cell, run.summary.seed) for run in night.runs if run.cell in self._cells)
-        recorded = {run.summary.name for run in night.runs}
-        for path in sorted(night.folder.glob(f"{CELLS}/*/{RESULTS_FILE}")):
+    def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
+        """Yield test case and seed of the runs in the journal, and of the violations that just missed it."""
+        yield from (
+            (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._test_cases
+        )
+        recorded = {run.summary.name for run in nightly_run.runs}
+        for path in sorted(nightly_run.directory.glob(f"{TEST_CASES}/*/{RESULTS_FILE}")):
             run = path.parent.name.removesuffix(AGAIN)
             name, _, seed = run.rpartition("-s")
-            if name in self._cells and seed.isdecimal() and run not in recorded:
-                planned = self._planned(NextRun(self._cells[name], int(seed), due=True))
-                if recover_violation(night.folder, planned, self._plan.known):
+            if name in self._test_cases and seed.isdecimal() and run not in recorded:
+                planned = self._planned(NextRun(self._test_cases[name], int(seed), due=True))
+                if recover_violation(nightly_run.directory, planned, self._plan.known):
                     yield name, int(seed)

@@ -15,29 +15,31 @@ from harness.report import batch_text, junit, markdown, overview, pages
 from harness.report.run_page import REPORT_FILE
 
 
-def write(folder: Path) -> Path:
+def write(directory: Path) -> Path:
     """Write the reports from `batch.json`, and return the path of the page."""
-    result = json_lines.read_record(folder / BATCH_FILE, BatchResult)
-    with_pages = {str(page.parent.relative_to(folder)) for page in folder.glob(f"*/*/{REPORT_FILE}")}
+    result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
+    with_pages = {str(page.parent.relative_to(directory)) for page in directory.glob(f"*/*/{REPORT_FILE}")}
     if config := result.configuration:
         for snippet in filter(None, (config.snippet, config.full_snippet)):
-            files.write(folder / snippet.file, snippet.text.encode())
-    files.write(folder / junit.FILE, junit.of_batch(result))
-    files.write(folder / markdown.FILE, markdown.of_batch(result))
-    files.write(folder / REPORT_FILE, render(result, run_directory.info_of(folder), with_pages).encode())
-    return folder / REPORT_FILE
+            files.write(directory / snippet.file, snippet.text.encode())
+    files.write(directory / junit.FILE, junit.of_batch(result))
+    files.write(directory / markdown.FILE, markdown.of_batch(result))
+    files.write(
+        directory / REPORT_FILE, render(result, run_directory.info_of(directory), with_pages).encode()
+    )
+    return directory / REPORT_FILE
 
 
 def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str]) -> str:
-    """Return the page. `with_pages` names the folders of the runs that have a page to link to."""
-    addresses = {folder: quote(f"{folder}/{REPORT_FILE}") for folder in with_pages}
-    examples = overview.examples(result.cells)
+    """Return the page. `with_pages` names the directories of the runs that have a page to link to."""
+    addresses = {directory: quote(f"{directory}/{REPORT_FILE}") for directory in with_pages}
+    examples = overview.examples(result.test_cases)
     commands = [("Run all of it again", shlex.join(info.command))] if info else []
     if result.failed_scenarios_directory:
         commands.append(
             (
                 "Run what failed again",
-                batch_text.again(Path(result.folder, result.failed_scenarios_directory)),
+                batch_text.again(Path(result.directory, result.failed_scenarios_directory)),
             )
         )
     return pages.render(
@@ -52,6 +54,9 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         side_by_side=summary.side_by_side(examples),
         info=info,
         addresses=addresses,
-        links={cell.name: cell.example and addresses.get(cell.example.folder or "") for cell in result.cells},
+        links={
+            test_case.name: test_case.example and addresses.get(test_case.example.directory or "")
+            for test_case in result.test_cases
+        },
         commands=commands,
     )

@@ -1,6 +1,6 @@
 """What a batch came to, as the sections that the terminal and the Markdown summary share.
 
-Puts what the probe has measured beside what was promised, in words that all reports share.
+Puts what the probe has measured beside what was guaranteed, in words that all reports share.
 """
 
 import os
@@ -11,12 +11,12 @@ from pathlib import Path
 from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
-    CellResult,
     ConfigAnswer,
     Counterexample,
     Explanation,
     ProbeAnswer,
     Section,
+    TestCaseResult,
 )
 from harness.history.record.summary import RunSummary, compared_backends, side_by_side
 from harness.report import overview, summary_text
@@ -30,14 +30,14 @@ ANSWER = "Which failures lose acknowledged writes"
 _SECTION_LINES = 5
 
 
-def answer(result: BatchResult, folder: Path) -> Iterator[Section]:
+def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
     """Yield the sections that say what loses writes, and what was not asked. No summary shortens them."""
     yield from [section(result.probes)] if result.probes else ()
-    yield from _losses(result, folder)
+    yield from _losses(result, directory)
     yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
 
 
-def _losses(result: BatchResult, folder: Path) -> Iterator[Section]:
+def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     if not (config := result.configuration):
         yield from [Section(ANSWER, result.answer.sentences)] if result.answer and result.answer.modes else ()
         return
@@ -49,13 +49,16 @@ def _losses(result: BatchResult, folder: Path) -> Iterator[Section]:
             f"{each.what[0].upper()}{each.what[1:]} ({each.fault_scenario}): {each.outcome}", tuple(lines)
         )
     if snippet := config.snippet:
-        yield Section(f"The remedy, in {folder / snippet.file}", tuple(snippet.text.strip().splitlines()))
+        yield Section(f"The fix, in {directory / snippet.file}", tuple(snippet.text.strip().splitlines()))
     yield Section("Not tested", config.not_tested)
 
 
 def setup(config: ConfigAnswer) -> str:
     """Say which mode a configuration means, and who fails over."""
-    return f"Mode {config.mode}: an acknowledged write must be {config.promise}. Failover by {config.failover_by}."
+    return (
+        f"Mode {config.mode}: an acknowledged write must be {config.guarantee}. "
+        f"Failover by {config.failover_by}."
+    )
 
 
 def caveats(result: BatchResult) -> tuple[str, ...]:
@@ -71,24 +74,24 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
             yield from [("log", cause.log)] if cause.log else ()
         yield "change", change or "no setting prevents this"
     if not explanation.causes:
-        yield "why", "Acked knows no setting behind this; the page of the run has the story"
+        yield "why", "Acked knows no setting behind this; the page of the run has the explanation"
     elif any(cause.change for cause in explanation.causes):
         yield (
             ("tried", explanation.trial) if explanation.trial else ("untried", "no run has tried the change")
         )
 
 
-def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
-    """Yield the sections after the answer that have content. Their paths start with `folder`."""
-    unjudged = [_cells_alike(group, folder) for group in overview.to_look_at(result)]
+def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the sections after the answer that have content. Their paths start with `directory`."""
+    unchecked = [_test_cases_alike(group, directory) for group in overview.to_look_at(result)]
     for section in (
         *(
-            Section(f"Finding {each.key}", tuple(_finding(each, folder, Path(result.folder))))
+            Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
             for each in result.findings
             if not _is_explained(each, result.configuration)
         ),
         Section("Gaps that rule out a pass", result.gaps),
-        Section("Cells to look at", tuple(unjudged)),
+        Section("Test cases to look at", tuple(unchecked)),
         *result.sections,
         Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result)))),
     ):
@@ -97,38 +100,38 @@ def sections(result: BatchResult, folder: Path) -> Iterator[Section]:
 
 
 def tables(result: BatchResult) -> Iterator[Section]:
-    """Yield what only a reader with room for it gets: the figures of the cells, and how much they prove."""
-    examples = overview.examples(result.cells)
+    """Yield what only a reader with room for it gets: the figures of the test cases, and how much they prove."""
+    examples = overview.examples(result.test_cases)
     if backends := compared_backends(examples):
         rows = (
             (title, *(_in_short(on[backend]) if backend in on else "not run" for backend in backends))
             for title, on in side_by_side(examples).items()
         )
-        yield Section("Side by side", columns=("cell", *backends), rows=tuple(rows))
+        yield Section("Side by side", columns=("test case", *backends), rows=tuple(rows))
     if comparison := result.comparison:
         rows = ((name, *map(str, values)) for name, values in comparison.rows.items())
         yield Section("What each mode costs", columns=("", *comparison.modes), rows=tuple(rows))
-    if result.certainty:
-        yield Section("Certainty", tuple(_certainty(result)))
+    if result.confidence:
+        yield Section("Confidence", tuple(_confidence(result)))
 
 
-def all_cells(result: BatchResult) -> Section:
-    """Return the table of the cells. The figures are those of each cell's example."""
-    columns = ("cell", "verdict", "runs", *summary_text.FIGURES)
+def all_test_cases(result: BatchResult) -> Section:
+    """Return the table of the test cases. The figures are those of each test case's example."""
+    columns = ("test case", "verdict", "runs", *summary_text.STATISTICS)
     groups = result.answer.groups if result.answer else {}
     by_heading: dict[str, list[tuple[str, ...]]] = {heading: [] for heading in groups}
-    for cell in result.cells:
-        fault = cell.example and cell.example.fault
-        heading = next((heading for heading, names in groups.items() if fault in names), "other cells")
+    for test_case in result.test_cases:
+        fault = test_case.example and test_case.example.fault
+        heading = next((heading for heading, names in groups.items() if fault in names), "other test cases")
         by_heading.setdefault(heading, []).append(
-            (cell.name, cell.state.outcome, str(cell.runs), *_figures(cell))
+            (test_case.name, test_case.state.outcome, str(test_case.runs), *_statistics(test_case))
         )
     rows: list[tuple[str, ...]] = []
-    for heading, cells in by_heading.items():
-        if cells and len(by_heading) > 1:
+    for heading, test_cases in by_heading.items():
+        if test_cases and len(by_heading) > 1:
             rows.append((heading.upper(), *[""] * (len(columns) - 1)))
-        rows += cells
-    return Section("All cells", columns=columns, rows=tuple(rows))
+        rows += test_cases
+    return Section("All test cases", columns=columns, rows=tuple(rows))
 
 
 def one_screen(full: Iterable[Section]) -> Iterator[Section]:
@@ -168,40 +171,40 @@ def where(finding: BatchFinding) -> str:
 
 
 def again(path: Path) -> str:
-    """Return the command that runs a scenario file, or all those in a folder."""
+    """Return the command that runs a scenario file, or all those in a directory."""
     return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix == ".yaml" else "/*.yaml")
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
     """An explanation of lost writes does not mention the other violations of its run, nor any shrinking."""
     explanations = config.explanations if config else ()
-    explained = {each.cell for each in explanations if finding.lost or not each.lost}
-    return explained.issuperset(finding.cells) and not (finding.shortest and finding.shortest.complete)
+    explained = {each.test_case for each in explanations if finding.lost or not each.lost}
+    return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
 
 
-def _finding(finding: BatchFinding, folder: Path, home: Path) -> Iterator[str]:
+def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str]:
     yield f"{finding.title}. {finding.sentence}".strip()
-    yield f"{where(finding)}. Cells: {overview.some(finding.cells)}."
+    yield f"{where(finding)}. Test cases: {overview.some(finding.test_cases)}."
     if finding.notes:
         yield " ".join(finding.notes)
     if shortest := finding.shortest:
-        yield f"{shrinking(shortest)}. Again: {again(folder / shortest.file)}"
-    if (run := (shortest and shortest.run) or finding.example.folder) and (home / run).is_dir():
-        yield f"Page: {os.path.normpath(folder / run / 'report.html')}"
+        yield f"{shrinking(shortest)}. Again: {again(directory / shortest.file)}"
+    if (run := (shortest and shortest.run) or finding.example.directory) and (home / run).is_dir():
+        yield f"Page: {os.path.normpath(directory / run / 'report.html')}"
 
 
-def _cells_alike(cells: Sequence[CellResult], folder: Path) -> str:
-    cell, run = cells[0], cells[0].example
-    text = ". ".join(filter(None, (cell.headline, cell.why)))
+def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> str:
+    test_case, run = test_cases[0], test_cases[0].example
+    text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_try:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_try(run.first_try)
-    kept = f" ({folder / run.folder})" if run and run.folder and not run.skipped else ""
-    return f"{overview.some([each.name for each in cells])}: {cell.state.outcome}: {text}{kept}"
+    kept = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
+    return f"{overview.some([each.name for each in test_cases])}: {test_case.state.outcome}: {text}{kept}"
 
 
-def _certainty(result: BatchResult) -> Iterator[str]:
-    shared = overview.shared_weaknesses(result.certainty)
-    for name, sure in result.certainty.items():
+def _confidence(result: BatchResult) -> Iterator[str]:
+    shared = overview.shared_weaknesses(result.confidence)
+    for name, sure in result.confidence.items():
         own = (each for each in sure.weaknesses if each not in shared)
         yield " ".join((f"{name}: {sure.sentence or sure.tally}.", *own))
     if shared:
@@ -212,18 +215,19 @@ def _in_short(run: RunSummary) -> str:
     return run.outcome + ("" if run.skipped else f", {plural(run.failovers, 'failover')}")
 
 
-def _figures(cell: CellResult) -> Iterable[str]:
-    run = cell.example
-    return summary_text.figures(run) if run and not run.skipped else ["-"] * len(summary_text.FIGURES)
+def _statistics(test_case: TestCaseResult) -> Iterable[str]:
+    run = test_case.example
+    return summary_text.statistics(run) if run and not run.skipped else ["-"] * len(summary_text.STATISTICS)
 
 
 TITLE = "What an acknowledgement waits for"
 
 _LIMIT = (
-    "The probe can refute a promise, not prove it: a server may wait for the wrong flush. Crashes test that."
+    "The probe can refute a guarantee, not prove it: a server may wait for the wrong flush. "
+    "Crashes test that."
 )
 _MORE = (
-    "More than the promise is no finding: a node that is stuck in one flush may confirm nothing meanwhile."
+    "More than the guarantee is no finding: a node that is stuck in one flush may confirm nothing meanwhile."
 )
 
 
@@ -233,16 +237,16 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
     for probe in probes:
         for index, each in enumerate(probe.measurement.copies):
             measured = each.behaviour + f" ({each.evidence})" * (each.measured is not None)
-            rows.append(("" if index else probe.title, each.copy, each.promise, measured))
+            rows.append(("" if index else probe.title, each.copy, each.guarantee, measured))
     lines = (*conclusions(probes), *notes(probes))
-    return Section(TITLE, lines, ("mode", "copy", "promised", "measured"), tuple(rows))
+    return Section(TITLE, lines, ("mode", "copy", "guaranteed", "measured"), tuple(rows))
 
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Say how each system behaves, and when its primary stops waiting."""
-    usual = [each for each in probes if probes[1:] and _is_as_promised(each)]
+    usual = [each for each in probes if probes[1:] and _is_as_guaranteed(each)]
     if usual:
-        yield f"Measured as promised: {', '.join(each.title for each in usual)}."
+        yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."
     for each in probes:
         who = f"In {each.title}, this server" if probes[1:] else "This server"
         yield from () if each in usual else [f"{who} {each.measurement.conclusion}."]
@@ -260,5 +264,5 @@ def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     yield _LIMIT
 
 
-def _is_as_promised(probe: ProbeAnswer) -> bool:
-    return all(each.measured == each.promised for each in probe.measurement.copies)
+def _is_as_guaranteed(probe: ProbeAnswer) -> bool:
+    return all(each.measured == each.guaranteed for each in probe.measurement.copies)

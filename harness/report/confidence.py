@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.history.record.summary import Certainty, RunSummary
+from harness.history.record.summary import Confidence, RunSummary
 from harness.scenario.assembly import is_simulator
 from harness.text import plural
 from harness.verdict import Verdict
@@ -22,8 +22,8 @@ SHORT_S = 60.0
 """Runs are short if the clients worked for less than this in each of them."""
 
 
-def of(runs: Iterable[RunSummary]) -> Certainty:
-    """Return the certainty of runs. Pass all runs of one system in one mode, whatever their verdicts.
+def of(runs: Iterable[RunSummary]) -> Confidence:
+    """Return the confidence of runs. Pass all runs of one system in one mode, whatever their verdicts.
 
     A loss or a violation in any run rules out the bound. A run without a verdict adds no failover to it.
     """
@@ -51,7 +51,7 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
         weaknesses.append(f"First tries that do not count here lost {plural(lost_at_first, 'write')}.")
     if repeated := len(judged) - len(counted):
         weaknesses.append(f"{plural(repeated, 'simulated run')} repeated a seed and did not count.")
-    return Certainty(
+    return Confidence(
         writes=writes,
         lost=lost,
         failovers=failovers,
@@ -61,26 +61,37 @@ def of(runs: Iterable[RunSummary]) -> Certainty:
     )
 
 
-def by_mode(cells: Sequence[RunSummary]) -> Mapping[str, Certainty]:
-    """Return the certainty of each mode of a verification. Different systems are never added up.
+def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
+    """Return the confidence of each mode of a verification. Different systems are never added up.
 
-    If a mode has cells in the matrix, its cases that pass don't count. Cases have settings of their own, and many
-    are built to lose writes.
+    If a mode has test cases in the matrix, its cases that pass don't count. Cases have settings of their own,
+    and many are built to lose writes.
     """
-    systems = Counter(mode for mode, _ in {(cell.mode, cell.system) for cell in cells if cell.system})
+    systems = Counter(
+        mode
+        for mode, _ in {(test_case.mode, test_case.system) for test_case in test_cases if test_case.system}
+    )
     groups: dict[str, list[RunSummary]] = {}
-    for cell in cells:
-        label = f"{cell.mode} ({cell.system or 'not started'})" if systems[cell.mode] > 1 else cell.mode
-        groups.setdefault(label, []).append(cell)
+    for test_case in test_cases:
+        label = (
+            f"{test_case.mode} ({test_case.system or 'not started'})"
+            if systems[test_case.mode] > 1
+            else test_case.mode
+        )
+        groups.setdefault(label, []).append(test_case)
     return {mode: _of_mode(group) for mode, group in groups.items()}
 
 
-def _of_mode(cells: Sequence[RunSummary]) -> Certainty:
-    if not any(cell.fault for cell in cells):
-        return of(cells)
-    examples = [cell for cell in cells if cell.fault is None and cell.verdict is Verdict.PASSED]
-    found = of(cell for cell in cells if cell not in examples)
-    if losing := [cell.name for cell in examples if cell.lost]:
+def _of_mode(test_cases: Sequence[RunSummary]) -> Confidence:
+    if not any(test_case.fault for test_case in test_cases):
+        return of(test_cases)
+    examples = [
+        test_case
+        for test_case in test_cases
+        if test_case.fault is None and test_case.verdict is Verdict.PASSED
+    ]
+    found = of(test_case for test_case in test_cases if test_case not in examples)
+    if losing := [test_case.name for test_case in examples if test_case.lost]:
         note = f"The count leaves out the cases, which had permitted losses in {', '.join(losing)}."
         return replace(found, weaknesses=(*found.weaknesses, note))
     return found
@@ -101,7 +112,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     for count, what in (
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _decided(run) for run in runs), "could not be judged"),
-        (sum(run.flaky for run in runs), "passed only at the second try"),
+        (sum(run.flaky for run in runs), "passed only at the retry"),
         (sum(is_simulator(run.backend) for run in runs), "used simulated machines"),
     ):
         if 0 < count < len(runs):

@@ -1,10 +1,10 @@
-"""JUnit XML, for continuous integration. A run or a cell is a test case, whose message is the finding.
+"""JUnit XML, for continuous integration. A run or a test case is a test case, whose message is the finding.
 
 passed        a passed test case, with the checks as its output
 flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
 failed        a failure of type `failed`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
-skipped       a skipped test case, with the reason; so is a cell that waits, does not apply, or shows only
+skipped       a skipped test case, with the reason; so is a test case that waits, does not apply, or shows only
               known findings
 error         an error: the harness or a node failed
 """
@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
-from harness.history.record.batch_result import BatchResult, CellResult, CellState
+from harness.history.record.batch_result import BatchResult, TestCaseResult, TestCaseState
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.text import brief, escape_invisible
@@ -35,19 +35,24 @@ def of_batch(result: BatchResult) -> bytes:
     """Return the report of a batch, with a test case for everything that its verdict depends on."""
     gaps = [_case("gaps", gap, Verdict.INCONCLUSIVE, gap, [gap], seconds=0.0) for gap in result.gaps]
     name = f"acked {result.command}"
-    return _document({name: list(map(_of_cell, result.cells)), f"{name}: gaps": gaps})
+    return _document({name: list(map(_of_test_case, result.test_cases)), f"{name}: gaps": gaps})
 
 
-def _of_cell(cell: CellResult) -> ET.Element:
-    run, message = cell.example, ". ".join(filter(None, (cell.headline, cell.why)))
-    skipped = cell.state in (CellState.SKIPPED, CellState.KNOWN) or not cell.state.counts
-    if cell.state is CellState.INAPPLICABLE:
-        message = f"{cell.state}: {message}"
+def _of_test_case(test_case: TestCaseResult) -> ET.Element:
+    run, message = test_case.example, ". ".join(filter(None, (test_case.headline, test_case.why)))
+    skipped = test_case.state in (TestCaseState.SKIPPED, TestCaseState.KNOWN) or not test_case.state.counts
+    if test_case.state is TestCaseState.INAPPLICABLE:
+        message = f"{test_case.state}: {message}"
     details = _details(run, message) if run else [message]
     element = _case(
-        cell.group, cell.name, None if skipped else cell.state.verdict, message, details, seconds=cell.seconds
+        test_case.group,
+        test_case.name,
+        None if skipped else test_case.state.verdict,
+        message,
+        details,
+        seconds=test_case.seconds,
     )
-    if cell.state is CellState.FLAKY and run and (first := run.first_try):
+    if test_case.state is TestCaseState.FLAKY and run and (first := run.first_try):
         tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
         element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_try(first)))
     return element
@@ -92,14 +97,14 @@ def _details(result: RunSummary, message: str) -> Iterator[str]:
     for cause in result.causes:
         yield ""
         yield f"{brief(cause.title)} [{cause.key}]"
-        yield from (f"  {line}" for line in overview.story(cause))
+        yield from (f"  {line}" for line in overview.explanation(cause))
     yield ""
     yield from (f"{check.checker}: {check.outcome}: {check.reason}" for check in result.checks)
-    yield from summary_text.premises(result)
+    yield from summary_text.preconditions(result)
     yield from (f"warning: {warning}" for warning in result.warnings)
     yield from (result.error or "").splitlines()
-    if result.folder:
-        yield f"kept in {result.folder}"
+    if result.directory:
+        yield f"kept in {result.directory}"
 
 
 def _totals(cases: Sequence[ET.Element]) -> dict[str, str]:

@@ -72,30 +72,30 @@ def of_run(run: RunSummary) -> bytes:
     """Return the summary of one run."""
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.backend, f"seed {run.seed}")))
-    figures = table(summary_text.FIGURES, [summary_text.figures(run)]) if run.checks else ""
+    statistics = table(summary_text.STATISTICS, [summary_text.statistics(run)]) if run.checks else ""
     found = confidence.of([run])
-    sure = "### Certainty", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
-    outages = bullets((*summary_text.outages(run.outages), *summary_text.premises(run)))
+    sure = "### Confidence", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
+    outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
-    return document((*_causes(run, about), remarks, figures, outages, *sure, *_checks(run)))
+    return document((*_causes(run, about), remarks, statistics, outages, *sure, *_checks(run)))
 
 
 def of_batch(result: BatchResult) -> bytes:
-    """Return the summary of a batch. Its paths start at the folder of results."""
-    folder = Path(Path(result.folder).name)
+    """Return the summary of a batch. Its paths start at the directory of results."""
+    directory = Path(Path(result.directory).name)
     sections = (
-        *batch_text.answer(result, folder),
-        *batch_text.sections(result, folder),
+        *batch_text.answer(result, directory),
+        *batch_text.sections(result, directory),
         *batch_text.tables(result),
     )
-    cells = batch_text.all_cells(result)
+    test_cases = batch_text.all_test_cases(result)
     return document(
         (
             title(result.verdict, result.headline),
             bullets(f"Warning: {each}" for each in batch_text.caveats(result)),
             text(result.about),
             *(block for section in sections for block in _section(section)),
-            *folded(cells.title, table(cells.columns, cells.rows)),
+            *folded(test_cases.title, table(test_cases.columns, test_cases.rows)),
         )
     )
 
@@ -113,7 +113,7 @@ def _causes(result: RunSummary, about: str) -> Iterator[str]:
     for cause in result.causes[:MOST_CAUSES]:
         if len(result.causes) > 1 or cause.title != result.headline:
             yield f"### {SYMBOLS[cause.verdict]} {text(brief(cause.title))}"
-        yield bullets(overview.story(cause))
+        yield bullets(overview.explanation(cause))
     if others := result.causes[MOST_CAUSES:]:
         yield f"The report has {plural(len(others), 'more cause')}."
 

@@ -4,14 +4,14 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
 from harness.history.record.result import RootCause
-from harness.history.record.summary import Certainty, RunSummary
+from harness.history.record.summary import Confidence, RunSummary
 from harness.text import brief, first_few, plural
 from harness.verdict import Verdict
 
 MOST_NAMED = 3
-"""A count in the headline names at most this many of its cells."""
+"""A count in the headline names at most this many of its test cases."""
 
 LONG_WAIT_S = 8.0
 """Only the page of its run mentions a shorter wait."""
@@ -20,32 +20,38 @@ EXPECTATIONS = "expectations"
 """The name of the check of a scenario's `expect`."""
 
 _WHAT_HAPPENED = {
-    CellState.FAILING: "broke {its} promise",
-    CellState.ERROR: "ended in an error",
-    CellState.INCONCLUSIVE: "could not be judged",
-    CellState.NOT_RUN: "{was} not run",
-    CellState.SKIPPED: "{was} skipped",
-    CellState.KNOWN: "showed only known findings",
-    CellState.FLAKY: "passed only at the second try (flaky)",
-    CellState.WAITING: "must wait for {its} turn",
-    CellState.INAPPLICABLE: "did not apply",
+    TestCaseState.FAILING: "broke {its} guarantee",
+    TestCaseState.ERROR: "ended in an error",
+    TestCaseState.INCONCLUSIVE: "could not be judged",
+    TestCaseState.NOT_RUN: "{was} not run",
+    TestCaseState.SKIPPED: "{was} skipped",
+    TestCaseState.KNOWN: "showed only known findings",
+    TestCaseState.FLAKY: "passed only at the retry (flaky)",
+    TestCaseState.WAITING: "must wait for {its} turn",
+    TestCaseState.INAPPLICABLE: "did not apply",
 }
 
 
-def kept(cells: Sequence[CellResult], what: str = "") -> str:
-    """Return "62 of 63 kept their promise". `what` names what is counted."""
-    cells = [cell for cell in cells if cell.state is not CellState.INAPPLICABLE]
-    passed = sum(cell.state in (CellState.PASSING, CellState.FLAKY) for cell in cells)
-    total = plural(len(cells), what) if what else len(cells)
-    return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} promise"
+def kept(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
+    """Return "62 of 63 kept their guarantee". `what` names what is counted."""
+    test_cases = [test_case for test_case in test_cases if test_case.state is not TestCaseState.INAPPLICABLE]
+    passed = sum(test_case.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for test_case in test_cases)
+    total = plural(len(test_cases), what) if what else len(test_cases)
+    return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} guarantee"
 
 
-def troubles(cells: Sequence[CellResult], what: str = "") -> Iterator[str]:
-    """Yield a part like "1 could not be judged: sync-kill" for each way in which cells did not simply pass."""
+def troubles(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
+    """Yield a part like "1 could not be judged: sync-kill" for each way in which test cases did not simply pass."""
     groups: dict[str, list[str]] = {}
-    for cell in sorted(cells, key=lambda cell: (cell.state.rank(), _only_unexpected(cell))):
-        if how := "missed an expectation" if _only_unexpected(cell) else _WHAT_HAPPENED.get(cell.state):
-            groups.setdefault(how, []).append(cell.name)
+    for test_case in sorted(
+        test_cases, key=lambda test_case: (test_case.state.rank(), _only_unexpected(test_case))
+    ):
+        if (
+            how := "missed an expectation"
+            if _only_unexpected(test_case)
+            else _WHAT_HAPPENED.get(test_case.state)
+        ):
+            groups.setdefault(how, []).append(test_case.name)
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")
@@ -58,50 +64,52 @@ def some(names: Sequence[str]) -> str:
     return first_few(names, MOST_NAMED)
 
 
-def _only_unexpected(cell: CellResult) -> bool:
-    checks = cell.example.checks if cell.example and cell.state is CellState.FAILING else ()
+def _only_unexpected(test_case: TestCaseResult) -> bool:
+    checks = (
+        test_case.example.checks if test_case.example and test_case.state is TestCaseState.FAILING else ()
+    )
     return {check.checker for check in checks if check.verdict is Verdict.FAILED} == {EXPECTATIONS}
 
 
-def examples(cells: Sequence[CellResult]) -> list[RunSummary]:
-    """Return the example of each cell that has one, under the name of the cell."""
-    return [replace(cell.example, name=cell.name) for cell in cells if cell.example]
+def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
+    """Return the example of each test case that has one, under the name of the test case."""
+    return [replace(test_case.example, name=test_case.name) for test_case in test_cases if test_case.example]
 
 
-def to_look_at(result: BatchResult) -> list[list[CellResult]]:
-    """Return the cells that did not simply pass and that no finding explains, in groups of equals."""
-    explained = {name for finding in result.findings for name in finding.cells}
-    groups: dict[tuple[CellState, str], list[CellResult]] = {}
-    for cell in sorted(result.cells, key=lambda cell: cell.state.rank()):
-        quiet = cell.state in (CellState.PASSING, CellState.KNOWN) or not cell.state.counts
-        if not quiet and not (cell.state is CellState.FAILING and cell.name in explained):
-            same = cell.name if cell.state is CellState.FLAKY else cell.headline
-            groups.setdefault((cell.state, same), []).append(cell)
+def to_look_at(result: BatchResult) -> list[list[TestCaseResult]]:
+    """Return the test cases that did not simply pass and that no finding explains, in groups of equals."""
+    explained = {name for finding in result.findings for name in finding.test_cases}
+    groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
+    for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
+        quiet = test_case.state in (TestCaseState.PASSING, TestCaseState.KNOWN) or not test_case.state.counts
+        if not quiet and not (test_case.state is TestCaseState.FAILING and test_case.name in explained):
+            same = test_case.name if test_case.state is TestCaseState.FLAKY else test_case.headline
+            groups.setdefault((test_case.state, same), []).append(test_case)
     return list(groups.values())
 
 
 def inapplicable(result: BatchResult) -> Section:
-    """Return the section that names every cell that does not apply, with its reason."""
+    """Return the section that names every test case that does not apply, with its reason."""
     names: dict[str, list[str]] = {}
-    for cell in result.cells:
-        if cell.state is CellState.INAPPLICABLE:
-            names.setdefault(cell.headline, []).append(cell.name)
+    for test_case in result.test_cases:
+        if test_case.state is TestCaseState.INAPPLICABLE:
+            names.setdefault(test_case.headline, []).append(test_case.name)
     return Section("Does not apply", tuple(f"{', '.join(each)}: {why}" for why, each in names.items()))
 
 
 def waits(result: BatchResult) -> Section:
-    """Return the section on primaries that blocked for long. A later time-out would have stayed hidden."""
+    """Return the section on primaries that blocked for long. A later timeout would have stayed hidden."""
     lines = (
         f"{run.name}: {fact.text}"
-        for run in examples(result.cells)
-        for fact in run.premises
+        for run in examples(result.test_cases)
+        for fact in run.preconditions
         if (fact.gave_up_s or fact.waited_s or 0) >= LONG_WAIT_S
     )
     return Section("How long Acked waited", tuple(lines))
 
 
-def shared_weaknesses(by_mode: Mapping[str, Certainty]) -> list[str]:
-    """Return what weakens the certainty of every mode, so that a report of several modes says it once."""
+def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:
+    """Return what weakens the confidence of every mode, so that a report of several modes says it once."""
     lists = [sure.weaknesses for sure in by_mode.values()]
     return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
 
@@ -123,7 +131,7 @@ def finding(result: RunSummary) -> str:
     return ". ".join(filter(None, (headline(result), why(result))))
 
 
-def story(cause: RootCause) -> Iterator[str]:
+def explanation(cause: RootCause) -> Iterator[str]:
     """Yield the steps of a cause with their times, and then its consequences."""
     for step in cause.steps:
         yield brief(step.text) if step.at_ns is None else f"{step.at_ns / 1e9:.3f} s: {brief(step.text)}"

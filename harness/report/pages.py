@@ -77,7 +77,7 @@ def _engine() -> jinja2.Environment:
         stop=summary_text.stop,
         left_out=summary_text.left_out,
         clock=lambda at_ns: "-" if at_ns is None else f"{at_ns / 1e9:.3f} s",
-        deaths=machine.describe_deaths,
+        unexpected_exits=machine.describe_unexpected_exits,
         plural=plural,
         brief=brief,
         script_hash=_script_hash,

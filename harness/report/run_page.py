@@ -51,34 +51,38 @@ class RunFiles(Struct, frozen=True, kw_only=True):
     logs: tuple[PageLink, ...] = ()
 
 
-def files_of(folder: Path) -> RunFiles:
-    """Return the links to the files in a run's folder."""
+def files_of(directory: Path) -> RunFiles:
+    """Return the links to the files in a run's directory."""
 
     def link(path: Path, text: str) -> PageLink:
-        return PageLink(quote(os.fsencode(path.relative_to(folder))), text)
+        return PageLink(quote(os.fsencode(path.relative_to(directory))), text)
 
-    logs = [*sorted(folder.glob(f"{run_directory.LOGS}/*/*")), folder / run_directory.ERROR_FILE]
+    logs = [*sorted(directory.glob(f"{run_directory.LOGS}/*/*")), directory / run_directory.ERROR_FILE]
     return RunFiles(
         main=tuple(
-            link(folder / name, text) for text, name in _MAIN_FILES.items() if (folder / name).is_file()
+            link(directory / name, text) for text, name in _MAIN_FILES.items() if (directory / name).is_file()
         ),
         logs=tuple(
-            link(path, "/".join(path.relative_to(folder).parts[-2:])) for path in logs if path.is_file()
+            link(path, "/".join(path.relative_to(directory).parts[-2:])) for path in logs if path.is_file()
         ),
     )
 
 
-def to_batch(folder: Path) -> PageLink | None:
+def to_batch(directory: Path) -> PageLink | None:
     """Return the link to the page of the batch, if the run is a part of one."""
-    in_batch = (folder.parent.parent / PROGRESS_FILE).exists()
-    return PageLink("../../report.html", "all cells") if in_batch else None
+    in_batch = (directory.parent.parent / PROGRESS_FILE).exists()
+    return PageLink("../../report.html", "all test cases") if in_batch else None
 
 
-def commands(folder: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
+def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
     """Yield the purpose and the text of each command that repeats or checks the run."""
-    again = ["acked", "run", str(file if (file := folder / _MAIN_FILES["scenario"]).is_file() else folder)]
+    again = [
+        "acked",
+        "run",
+        str(file if (file := directory / _MAIN_FILES["scenario"]).is_file() else directory),
+    ]
     yield "Run the scenario again", shlex.join(again)
-    yield "Judge the recording again", check_command(folder, scenario)
+    yield "Judge the recording again", check_command(directory, scenario)
     backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
     # A simulation repeats itself. Other machines need the user's hosts, virtual machines or database.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
@@ -118,23 +122,23 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
 def write_run(recording: Recording, result: RunResult | None = None) -> Path:
     """Write the reports of a run, and return the path of the page. By default they show the recorded result."""
-    page, folder = load(recording, result), recording.folder
-    run = summary.summarise(page.result, folder=folder)
-    files.write(folder / junit.FILE, junit.of_run(run))
-    files.write(folder / markdown.FILE, markdown.of_run(run))
-    files.write(folder / REPORT_FILE, render_run(page).encode())
-    return folder / REPORT_FILE
+    page, directory = load(recording, result), recording.directory
+    run = summary.summarise(page.result, directory=directory)
+    files.write(directory / junit.FILE, junit.of_run(run))
+    files.write(directory / markdown.FILE, markdown.of_run(run))
+    files.write(directory / REPORT_FILE, render_run(page).encode())
+    return directory / REPORT_FILE
 
 
 def render_run(page: RunPage) -> str:
     """Return the page of a run."""
-    certain = confidence.of([summary.summarise(page.result, folder=None)])
+    certain = confidence.of([summary.summarise(page.result, directory=None)])
     return pages.render(
         "run.html",
         page=page,
         timeline=page.timeline,
         result=page.result,
-        certainty=certain,
+        confidence=certain,
         texts=TEXTS,
         runbook=runbook.STEPS,
     )
@@ -142,8 +146,8 @@ def render_run(page: RunPage) -> str:
 
 def load(recording: Recording, result: RunResult | None = None) -> RunPage:
     """Read the contents of a run's page; raises DamagedError for a damaged file."""
-    folder, info = recording.folder, recording.folder / "run.json"
-    result = result or json_lines.read_record(folder / RESULTS_FILE, RunResult)
+    directory, info = recording.directory, recording.directory / "run.json"
+    result = result or json_lines.read_record(directory / RESULTS_FILE, RunResult)
     scenario = _available(lambda: recording.scenario)
     system = _available(lambda: recording.system)
     state = recording.state
@@ -164,9 +168,9 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         contract=system.contract() if system else None,
         timeline=timeline,
         started_ns=state.started_ns if state else None,
-        commands=tuple(commands(folder, scenario)),
-        files=files_of(folder),
-        back=to_batch(folder),
+        commands=tuple(commands(directory, scenario)),
+        files=files_of(directory),
+        back=to_batch(directory),
         sequence=chart,
         sequence_error=sequence_error,
     )

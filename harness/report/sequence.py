@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from harness.analysis import run_analysis
 from harness.api.events import NodeEvent, Stored
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
@@ -53,8 +53,8 @@ class Row(Struct, frozen=True, kw_only=True):
     kind: str
     text: str
     operation: int | None = None
-    episode: int | None = None
-    """The episode that starts or ends in this row."""
+    injection: int | None = None
+    """The injection that starts or ends in this row."""
     marks: tuple[str, ...] = ()
 
 
@@ -179,14 +179,18 @@ def role_changes(samples: Iterable[StatusSample]) -> Iterator[Row]:
             yield Row(at_ns=sample.at_ns, who=sample.node, kind=kind, text=text)
 
 
-def fault_rows(episodes: Iterable[Episode]) -> Iterator[Row]:
+def fault_rows(injections: Iterable[Injection]) -> Iterator[Row]:
     """Yield the start and the end of each fault. A fault starts when its injection begins."""
-    for episode in episodes:
-        what = f"{episode.fault} {', '.join(episode.aimed_at)}".rstrip()
-        yield Row(at_ns=episode.from_ns, who=None, kind="fault", text=what, episode=episode.id)
-        if episode.healing_ns is not None:
+    for injection in injections:
+        what = f"{injection.fault} {', '.join(injection.aimed_at)}".rstrip()
+        yield Row(at_ns=injection.from_ns, who=None, kind="fault", text=what, injection=injection.id)
+        if injection.healing_ns is not None:
             yield Row(
-                at_ns=episode.healing_ns, who=None, kind="fault", text=f"end of {what}", episode=episode.id
+                at_ns=injection.healing_ns,
+                who=None,
+                kind="fault",
+                text=f"end of {what}",
+                injection=injection.id,
             )
 
 
@@ -197,9 +201,9 @@ MOST_ROWS: Final = 80
 EXCERPT_ROWS: Final = 36
 """The number of rows that remain of a longer run."""
 MOST_EVENTS: Final = 20_000
-"""If there are more operations or node events than this, only those near the story become rows."""
+"""If there are more operations or node events than this, only those near the explanation become rows."""
 MOST_FAULTS: Final = 5
-"""The chart marks at most this many faults of a cause, and adds as many that are near the story."""
+"""The chart marks at most this many faults of a cause, and adds as many that are near the explanation."""
 MOST_REPEATS: Final = 5
 """The chart folds an event that a node reports more often than this."""
 
@@ -236,7 +240,7 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
             operation.return_ns or operation.call_ns,
             *_copied_ns(operation, events),
         ]
-    faults = list(fault_rows(recording.episodes))
+    faults = list(fault_rows(recording.injections))
     stopped_ns = recording.state.stopped_ns if recording.state else None
     if long := max(len(operations), len(events)) > MOST_EVENTS:
         centres_ns = [*moments_ns, *(row.at_ns for row in faults)]
@@ -293,13 +297,13 @@ def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             broken_ns = step.at_ns
             row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(step.text))
             insort(rows, row, key=lambda row: row.at_ns)
-    faults = dict.fromkeys(cause.episodes[1:MOST_FAULTS], "a fault that contributes")
-    faults |= dict.fromkeys(cause.episodes[:1], "the fault that matters")
+    faults = dict.fromkeys(cause.injections[1:MOST_FAULTS], "a fault that contributes")
+    faults |= dict.fromkeys(cause.injections[:1], "the fault that matters")
     for index, row in enumerate(rows):
         if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
             rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")
-        if row.episode in faults:
-            mark(index, faults.pop(row.episode))
+        if row.injection in faults:
+            mark(index, faults.pop(row.injection))
     last_rows = {row.operation: index for index, row in enumerate(rows)}
     for operation, text in _cited_operations(cause).items():
         if (last := last_rows.get(operation)) is not None:
@@ -348,15 +352,17 @@ def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[R
     pinned = {
         at for at, row in enumerate(rows) if row.marks or row.kind == "decisive" or row.operation in cited
     }
-    story = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
+    explanation = sorted(pinned | {bisect_left(times_ns, at_ns) for at_ns in moments_ns})
     faults = sorted(
-        (at for at, row in enumerate(rows) if row.kind == "fault"), key=lambda at: _distance(story, at)
+        (at for at, row in enumerate(rows) if row.kind == "fault"), key=lambda at: _distance(explanation, at)
     )
-    episodes = list(dict.fromkeys(rows[at].episode for at in faults))[:MOST_FAULTS]
-    faults = sorted(at for at in faults if rows[at].episode in episodes)
+    injections = list(dict.fromkeys(rows[at].injection for at in faults))[:MOST_FAULTS]
+    faults = sorted(at for at in faults if rows[at].injection in injections)
 
     def far(index: int) -> tuple[bool, int]:
-        nearest = min(_distance(story, index), 2 * _distance(faults, index) + 1)  # the story gets more room
+        nearest = min(
+            _distance(explanation, index), 2 * _distance(faults, index) + 1
+        )  # the explanation gets more room
         return index not in pinned, 1 if rows[index].kind == "read" else nearest
 
     kept = set(sorted(range(len(rows)), key=far)[:most])
@@ -376,7 +382,7 @@ def _distance(centres: Sequence[int], index: int) -> int:
 
 
 WIDTH: Final = 24
-MOST_STORIES: Final = 3
+MOST_EXPLANATIONS: Final = 3
 """The text tells at most this many causes."""
 
 _NARROWEST = 14
@@ -385,9 +391,9 @@ _TIME = 11
 """The width of the times on the left."""
 
 
-def chart_of(folder: Path) -> Chart:
+def chart_of(directory: Path) -> Chart:
     """Judge a recorded run again, and return its chart."""
-    recording = Recording(folder)
+    recording = Recording(directory)
     return of(recording, run_analysis.analyse(recording).causes)
 
 
@@ -418,15 +424,15 @@ def rows(chart: Chart, width: int) -> Iterator[str]:
         yield from (f"{'':{_TIME}}▲ {mark}" for mark in row.marks)
 
 
-def _side_by_side(cells: Sequence[str], width: int) -> str:
-    return " ".join(cell.ljust(width) for cell in cells).rstrip()
+def _side_by_side(row_texts: Sequence[str], width: int) -> str:
+    return " ".join(bucket.ljust(width) for bucket in row_texts).rstrip()
 
 
 def _violations(chart: Chart) -> Iterator[str]:
-    for cause in chart.violations[:MOST_STORIES]:
+    for cause in chart.violations[:MOST_EXPLANATIONS]:
         yield ""
         yield f"FAILED, says {cause.checker}: {brief(cause.title)}"
         yield from (f"  {brief(line)}" for line in (cause.sentence, *cause.consequences) if line)
-    if len(chart.violations) > MOST_STORIES:
+    if len(chart.violations) > MOST_EXPLANATIONS:
         yield ""
-        yield f"{plural(len(chart.violations) - MOST_STORIES, 'more violation')}; see the report"
+        yield f"{plural(len(chart.violations) - MOST_EXPLANATIONS, 'more violation')}; see the report"

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 
 from harness.api import events
 from harness.api.checker import CheckResult
-from harness.api.machine import describe_deaths
+from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
 from harness.history.record.summary import FirstTry, RunSummary, summarise
 from harness.report import confidence
 from harness.text import brief, plural
-from harness.verdict import NOT_JUDGED, Verdict
+from harness.verdict import NOT_APPLICABLE, Verdict
 
 NOT_LOOKED_FOR = "not looked for"
 """Replaces the number of losses when no final read covered any acknowledged write."""
@@ -20,11 +20,11 @@ NOT_LOOKED_FOR = "not looked for"
 MOST_OUTAGES = 10
 """A summary lists this many outages. The page and the JSON have all of them."""
 
-FIGURES = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
+STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
 
 
 def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
-    """Yield a run's summary: the finding, its causes, the figures, the checks and the certainty.
+    """Yield a run's summary: the finding, its causes, the figures, the checks and the confidence.
 
     A `short` summary only names the checks, so that the finding stays on the screen.
     """
@@ -49,17 +49,17 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         if result.saturation:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
-        yield from (f"  {line}" for line in premises(result))
+        yield from (f"  {line}" for line in preconditions(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
         if result.verdict is not Verdict.FAILED:  # a violation needs no statistics
-            sure = confidence.of([summarise(result, folder=None)])
-            yield " ".join((f"  certainty     {sure.sentence or sure.tally}.", *sure.weaknesses))
+            sure = confidence.of([summarise(result, directory=None)])
+            yield " ".join((f"  confidence     {sure.sentence or sure.tally}.", *sure.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
-    yield from (f"  died: {line}" for line in describe_deaths(result.deaths))
+    yield from (f"  died: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
 
 
 def finding(result: RunResult) -> Iterator[str]:
-    """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the promise."""
+    """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the guarantee."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
@@ -86,11 +86,14 @@ def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
     """Yield a line for each check: its name, its outcome and its summary."""
     width = max((len(check.checker) for check in checks), default=0)
     for check in checks:
-        yield f"  {check.checker:<{width}}  {check.outcome:<12}  {check.summary.removeprefix(f'{NOT_JUDGED}: ')}"
+        yield (
+            f"  {check.checker:<{width}}  {check.outcome:<12}  "
+            f"{check.summary.removeprefix(f'{NOT_APPLICABLE}: ')}"
+        )
 
 
 def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
-    for outcome in (*reversed(Verdict), NOT_JUDGED):
+    for outcome in (*reversed(Verdict), NOT_APPLICABLE):
         if names := [check.checker for check in checks if check.outcome == outcome]:
             yield f"  {outcome:<12}  {', '.join(names)}"
 
@@ -146,9 +149,9 @@ def stop(run: RunSummary) -> str:
     return f"writes stopped for {'' if longest.ended else 'over '}{longest.seconds:.1f} s"
 
 
-def premises(run: RunResult | RunSummary) -> Iterator[str]:
-    """Yield a line for each premise, with its facts."""
-    return (f"premise {'met' if each.met else 'not met'}: {each.text}" for each in run.premises)
+def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
+    """Yield a line for each precondition, with its facts."""
+    return (f"precondition {'met' if each.met else 'not met'}: {each.text}" for each in run.preconditions)
 
 
 def left_out(run: RunSummary) -> str:
@@ -166,8 +169,8 @@ def lost(result: RunResult | RunSummary) -> str:
     return f"{result.lost} of {result.looked_for}" if part else str(result.lost)
 
 
-def figures(run: RunSummary) -> Iterator[str]:
-    """Yield the `FIGURES` of a run, for a table."""
+def statistics(run: RunSummary) -> Iterator[str]:
+    """Yield the `STATISTICS` of a run, for a table."""
     permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
     yield f"{run.acknowledged:,}"
     yield f"{run.lost} lost, permitted" if permitted else losses(run)

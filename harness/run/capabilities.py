@@ -1,4 +1,4 @@
-"""Checks that the machines and the system have the abilities that the faults need."""
+"""Checks that the machines and the system have the capabilities that the faults need."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -6,14 +6,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Ability, capabilities
+from harness.api import Capability, capabilities
 from harness.api.fault import Fault
 from harness.api.machine import Cluster, Elsewhere
 from harness.api.system import System
 from harness.scenario import assembly
 from harness.scenario.scenario import NOTHING, FaultStep
 
-BUILT_IN: Mapping[Ability, str] = {
+BUILT_IN: Mapping[Capability, str] = {
     capabilities.Killable: "machines whose processes can be killed",
     capabilities.NamedProcesses: "machines on which a single process can be killed",
     capabilities.Pausable: "machines whose processes can be stopped",
@@ -32,17 +32,17 @@ BUILT_IN: Mapping[Ability, str] = {
     System.promote: "a system in which an operator can promote a node",
     System.switch_over: "a system whose primary can hand over to a replica",
 }
-"""How messages describe each built-in ability. Any other ability is shown by its class name."""
+"""How messages describe each built-in capability. Any other capability is shown by its class name."""
 
 
-def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Ability]:
-    """Return the abilities that the faults of a plan and their fallbacks need."""
-    abilities: set[Ability] = set()
+def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset[Capability]:
+    """Return the capabilities that the faults of a plan and their fallbacks need."""
+    capabilities: set[Capability] = set()
     for step, fault in plan:
-        abilities.update(fault.needs)
+        capabilities.update(fault.needs)
         if step.otherwise not in (None, NOTHING):
-            abilities.update(_fallback(step, system)[1].needs)
-    return frozenset(abilities)
+            capabilities.update(_fallback(step, system)[1].needs)
+    return frozenset(capabilities)
 
 
 def feasible(
@@ -72,27 +72,27 @@ def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system
     """Return one line that says which faults can't run here and why, or None if all of them can."""
     reasons: dict[str, None] = {}
     for step, fault in plan:
-        for ability in fault.needs:
-            if not offered(ability, cluster, system):
-                needed = describe(ability)
-                reasons[f"{step.fault} needs {needed}, but {_why(ability, cluster, system)}"] = None
+        for capability in fault.needs:
+            if not offered(capability, cluster, system):
+                needed = describe(capability)
+                reasons[f"{step.fault} needs {needed}, but {_why(capability, cluster, system)}"] = None
     return "; ".join(reasons) or None
 
 
-def describe(ability: Ability) -> str:
-    """Return an ability in words."""
-    return BUILT_IN.get(ability, f"the ability {ability.__name__}")
+def describe(capability: Capability) -> str:
+    """Return a capability in words."""
+    return BUILT_IN.get(capability, f"the capability {capability.__name__}")
 
 
-def offered(ability: Ability, cluster: Cluster, system: System | None) -> bool:
-    """Return whether the cluster, the system or every machine has an ability that is not listed as missing."""
-    if not isinstance(ability, type):
-        return plugins.implements(system, ability)
+def offered(capability: Capability, cluster: Cluster, system: System | None) -> bool:
+    """Return whether the cluster, the system or every machine has a capability that is not listed as missing."""
+    if not isinstance(capability, type):
+        return plugins.implements(system, capability)
     machines: Iterable[Any] = cluster.machines.values()
-    return ability.__name__ not in cluster.missing and (
-        isinstance(cluster, ability)
-        or isinstance(system, ability)
-        or all(isinstance(each, ability) for each in machines)
+    return capability.__name__ not in cluster.missing and (
+        isinstance(cluster, capability)
+        or isinstance(system, capability)
+        or all(isinstance(each, capability) for each in machines)
     )
 
 
@@ -102,10 +102,10 @@ def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
     return fallback, assembly.fault(fallback, system)
 
 
-def _why(ability: Ability, cluster: Cluster, system: System) -> str:
-    """Return why an ability is missing. Advise only backends on which the system can run."""
+def _why(capability: Capability, cluster: Cluster, system: System) -> str:
+    """Return why a capability is missing. Advise only backends on which the system can run."""
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
-    why = cluster.missing.get(ability.__name__) or neither
+    why = cluster.missing.get(capability.__name__) or neither
     if isinstance(why, Elsewhere) and not system.simulated_program:
         why = replace(
             why, backends=[backend for backend in why.backends if not assembly.is_simulator(backend)]

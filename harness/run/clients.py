@@ -39,7 +39,7 @@ PINNED_EVERY = 4
 """Of this many workers, one obeys the pins of faults, and one turns to a successor at once."""
 
 GRACE_S = 1.0
-"""The runner abandons a call that has not returned this long after its time-out, and records no result."""
+"""The runner abandons a call that has not returned this long after its timeout, and records no result."""
 
 
 class ClientRunner:
@@ -66,7 +66,7 @@ class ClientRunner:
         self._running: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
-        """Start no new calls. Calls in progress may continue until their time-out."""
+        """Start no new calls. Calls in progress may continue until their timeout."""
         if self._stopped:
             return
         self._stopped = True
@@ -136,7 +136,7 @@ class ClientRunner:
         run, traffic = self._run, self._run.traffic
         await traffic.allowed.wait()
         write = bool(run.workload.writes(invocation))
-        calm = all(each.healing_ns or each.error for each in run.episodes.episodes)
+        calm = all(each.healing_ns or each.error for each in run.injections.injections)
         traffic.begin(write=write)
         try:
             answer = await session.perform(invocation)
@@ -166,7 +166,7 @@ class ClientRunner:
             return primary_of(
                 {node: said for node, said in run.sampled.items() if said and node not in pinned}
             )
-        promotions = [each for each in run.episodes.episodes if each.has_effect(Effect.PROMOTED)]
+        promotions = [each for each in run.injections.injections if each.has_effect(Effect.PROMOTED)]
         return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
 
     async def _next(self, worker: int, process: int) -> Invocation | None:

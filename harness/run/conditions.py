@@ -1,4 +1,4 @@
-"""Waits for the conditions that the steps of a fault plan name with `when` and `until`, and for their premises.
+"""Waits for the conditions that the steps of a fault plan name with `when` and `until`, and for their preconditions.
 
 Conditions rest on the nodes' statuses and the clients' replies, so they work for any system that states its roles.
 """
@@ -8,13 +8,13 @@ import contextlib
 from collections.abc import Mapping
 
 from harness.analysis import step_preconditions
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.system import MOST_ADVANCED, NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
 from harness.run.context import RunContext
 from harness.run.status import applied_offset
 from harness.run.targets import Targets
-from harness.scenario.scenario import Condition, Premise
+from harness.scenario.scenario import Condition, Precondition
 
 ASK_EVERY_S = 0.03
 
@@ -35,11 +35,11 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
             await _replicas_recovered(run, targets)
 
 
-def meets(run: RunContext, premise: Premise, episode: Episode) -> bool:
-    """Return whether the wait for a premise is over: the run has met it, or never will."""
-    observed = step_preconditions.Observed(run.episodes.episodes, run.writes.values(), run.samples)
+def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
+    """Return whether the wait for a precondition is over: the run has met it, or never will."""
+    observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     fact = step_preconditions.establish(
-        premise, episode, observed, run.clock.now_ns(), during=episode.injected_ns is not None
+        precondition, injection, observed, run.clock.now_ns(), during=injection.injected_ns is not None
     )
     return fact is None or fact.met
 

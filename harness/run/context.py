@@ -20,18 +20,18 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import Cluster, ClusterConfig, Death, Fault, Invocation, Operation, OwnTime, System
+from harness.api import Cluster, ClusterConfig, Fault, Invocation, Operation, OwnTime, System, UnexpectedExit
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
 from harness.errors import AckedError
 from harness.history.history import HOST_TIME, Clock, Origin
 from harness.history.record.node_events import EvidenceRecorder
-from harness.history.record.recording import EpisodeLog, Recording
-from harness.history.record.run_directory import EPISODES_FILE, ERROR_FILE, HISTORY_FILE
+from harness.history.record.recording import InjectionLog, Recording
+from harness.history.record.run_directory import ERROR_FILE, HISTORY_FILE, INJECTIONS_FILE
 from harness.history.record.run_state import RunState
 from harness.history.recorder import Recorder, Spool
 from harness.run import capabilities
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
 from harness.run.nemesis import FaultSchedule
@@ -128,7 +128,7 @@ class RunContext:
         steering: socket.socket | None = None,
     ) -> None:
         self.recording = recording
-        self.scenario, self.folder = recording.scenario, recording.folder
+        self.scenario, self.directory = recording.scenario, recording.directory
         self.system, self.workload = recording.system, recording.workload
         self.interrupts, self.observer = interrupts, observer
         self.mask = recording.mask
@@ -149,7 +149,7 @@ class RunContext:
         self.cluster = make_cluster(
             ClusterConfig(
                 names=assembly.node_names(self.scenario.nodes),
-                folder=self.folder,
+                directory=self.directory,
                 ip=self.scenario.ip,
                 seed=self.scenario.seed,
                 log_limit_mb=self.scenario.log_limit_mb,
@@ -158,7 +158,7 @@ class RunContext:
                 ports=self.system.ports,
                 on_stranger=self._on_stranger,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
-                on_death=self._on_death,
+                on_unexpected_exit=self._on_unexpected_exit,
                 on_clock=self.evidence.take_clock,
             )
         )
@@ -170,7 +170,7 @@ class RunContext:
         time = self.cluster.time if isinstance(self.cluster, OwnTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
         observer.on_start(self.clock, simulated=self.simulated)
-        self.world = RunWorld(cluster=self.cluster, system=self.system)
+        self.world = FaultCoordinator(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
         """The schedules that still need healing."""
         self.steering = steering
@@ -184,10 +184,10 @@ class RunContext:
         """The keys of the latest acknowledged writes, if the run is `observed`."""
         self.sampled: dict[str, NodeStatus | None] = {}
         """What each node answered when it was last sampled."""
-        self.has_premises = any(step.before or step.during for step in self.scenario.faults)
+        self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
-        """The clients' writes by id, and all samples. Only a run that has premises keeps them."""
+        """The clients' writes by id, and all samples. Only a run that has preconditions keeps them."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
         self.rejoined_late = False
@@ -209,13 +209,15 @@ class RunContext:
         return not self.simulated
 
     def open_files(self, spool: Spool) -> None:
-        """Start recording. Raises FolderError if a file can't be created."""
+        """Start recording. Raises DirectoryError if a file can't be created."""
         self.spool, origin = spool, self.clock.origin
         # Judging without reports takes samples of the roles, and only an observed run has them.
         machines = tuple(self.cluster.machines)
-        self.evidence.start(spool, self.folder, machines, origin, exact=self.simulated, limited=self.observed)
-        self.history_file = spool.open(self.folder / HISTORY_FILE)
-        self.episodes = EpisodeLog(spool.open(self.folder / EPISODES_FILE), self.observer, self.mask)
+        self.evidence.start(
+            spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
+        )
+        self.history_file = spool.open(self.directory / HISTORY_FILE)
+        self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)
         self.recorder = Recorder(self.history_file, origin)
 
     @contextlib.contextmanager
@@ -250,7 +252,7 @@ class RunContext:
         if error is not None:
             self.save_traceback(error)
 
-    def doubt(self, *reasons: str) -> None:
+    def mark_inconclusive(self, *reasons: str) -> None:
         """Record why the final reads may not show the final state of the system."""
         doubts = (self.state.unsettled, *map(self.mask.text, reasons))
         self.state.unsettled = "; ".join(filter(None, doubts)) or None
@@ -258,7 +260,7 @@ class RunContext:
     def save_traceback(self, error: BaseException) -> None:
         """Append a traceback to the error file of the run."""
         try:
-            with files.claim(self.folder / ERROR_FILE).open("a") as file:
+            with files.claim(self.directory / ERROR_FILE).open("a") as file:
                 file.write(self.mask.text("".join(traceback.format_exception(error))))
         except OSError as failure:
             self.warn(f"{ERROR_FILE}: {failure.strerror or failure}")
@@ -267,12 +269,14 @@ class RunContext:
         self.evidence.take(node, monotonic_ns, line)
         self.observer.on_report(node, line)
 
-    def _on_death(self, death: Death) -> None:
-        at_ns = death.at_ns - self.clock.origin.monotonic_ns
-        self.state.deaths += (replace(death, at_ns=at_ns, last_line=self.mask.text(death.last_line)),)
+    def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
+        at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
+        self.state.unexpected_exits += (
+            replace(unexpected_exit, at_ns=at_ns, last_line=self.mask.text(unexpected_exit.last_line)),
+        )
         self.died.set()
         if self.started.is_set() and not self.simulated:  # an earlier death ends the run
-            self.observer.on_warning(death.description)
+            self.observer.on_warning(unexpected_exit.description)
 
     def _on_stranger(self, message: str) -> None:
         self.state.error, self.state.stranger = self.mask.text(message), True

@@ -17,7 +17,7 @@ from harness.errors import HarnessError, NodeError
 from harness.tasks import together
 
 
-class RunWorld:
+class FaultCoordinator:
     """Implements `harness.api.World` for one run."""
 
     def __init__(self, *, cluster: Cluster, system: System) -> None:

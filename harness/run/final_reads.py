@@ -27,7 +27,7 @@ PATIENCE_S = 10.0
 
 PAUSE_S = 0.2
 READ_S = 5.0
-"""The minimum time-out of a final read."""
+"""The minimum timeout of a final read."""
 
 DAMAGE_LINES = 10
 """The number of lines that a run keeps of what a system's tool has found in a node's files."""
@@ -39,17 +39,19 @@ async def read(run: RunContext) -> None:
     run.history_file.drain()
     state = run.state
     with run.phase("read"):
-        keys, proven = _survey(read_recorded(run.folder / HISTORY_FILE), run.workload)
+        keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # An earlier successful write also proves that the client looks in the right place.
-        proven = proven or (state.recovered is False and state.survivor is not None)
+        proven = proven or (state.recovered is False and state.final_primary is not None)
         reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
     run.readable = {node for node, failure in zip(run.nodes, failures, strict=True) if keys and not failure}
-    run.doubt(*filter(None, failures))
-    if state.survivor not in (None, primary):
-        run.doubt(f"the primary was {state.survivor}, and after the final reads {primary or 'nobody'}")
-        state.survivor, state.settled = None, False
+    run.mark_inconclusive(*filter(None, failures))
+    if state.final_primary not in (None, primary):
+        run.mark_inconclusive(
+            f"the primary was {state.final_primary}, and after the final reads {primary or 'nobody'}"
+        )
+        state.final_primary, state.settled = None, False
 
 
 async def read_promoted(run: RunContext, node: str) -> None:
@@ -79,13 +81,13 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
     """Read a node, and let the system check the node's files. Return why that failed, or None."""
     system, state = run.system, run.state
     try:
-        if state.survivor not in (None, node):
+        if state.final_primary not in (None, node):
             await system.open_copy(node)
         failure = await _read_node(run, keys, node, proven=proven)
     except NodeError as error:
         failure = f"{node} could not be read: {error}"
     try:
-        inspection = None if state.survivor is None else await system.inspect(node)
+        inspection = None if state.final_primary is None else await system.inspect(node)
     except NodeError as error:
         return failure or f"the files of {node} could not be checked: {error}"
     if inspection is not None:

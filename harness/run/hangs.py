@@ -1,6 +1,6 @@
 """Tells a driver that hangs from a server that does not answer, and keeps the driver from blocking the run.
 
-Every time-out works by cancelling a call. Some drivers never return from a cancelled call. Others return, but keep
+Every timeout works by cancelling a call. Some drivers never return from a cancelled call. Others return, but keep
 a lock or half an answer, so that every later call times out. Both make a healthy cluster look dead.
 """
 
@@ -112,7 +112,7 @@ async def _keeps_timing_out(system: System, node: str) -> bool:
 
 
 async def _times_out(system: System, node: str) -> bool:
-    """Return whether `status` ends by a time-out, be it the harness's or the adapter's own."""
+    """Return whether `status` ends by a timeout, be it the harness's or the adapter's own."""
     cause: BaseException | None = None
     try:
         await status_of(system, node)

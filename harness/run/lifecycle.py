@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from harness import files, masking, plugins
 from harness.analysis import checking
-from harness.analysis.run_analysis import analyse, unjudged
+from harness.analysis.run_analysis import analyse, unchecked_result
 from harness.api import Backend, Hosts, SealedDisk, Watched
 from harness.api.observer import Observer
-from harness.errors import AckedError, FolderError, NodeError
+from harness.errors import AckedError, DirectoryError, NodeError
 from harness.history.record import run_state, starvation
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
@@ -48,7 +48,7 @@ def perform(
 ) -> RunResult:
     """Run the scenario of a new recording, on the event loop that its machines need.
 
-    The recording's folder must exist, and the caller must have called `enter` on the backend.
+    The recording's directory must exist, and the caller must have called `enter` on the backend.
     """
     scenario = recording.scenario
     backend = assembly.backend(scenario, hosts)
@@ -88,12 +88,12 @@ async def execute(run: RunContext) -> RunResult:
     """Go through all phases and return the result.
 
     An error during the run is part of the result, and only a violation outranks it. Raises UsageError or
-    FolderError if the folder is not writable at the start. A cancelled run still heals and tears down.
+    DirectoryError if the directory is not writable at the start. A cancelled run still heals and tears down.
     """
-    files.write_json(run.folder / SCENARIO_FILE, run.scenario)
-    if not phases.check_abilities(run):
-        files.write_json(run.folder / run_state.STATE_FILE, run.state)
-        return _save(run, unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE))
+    files.write_json(run.directory / SCENARIO_FILE, run.scenario)
+    if not phases.check_capabilities(run):
+        files.write_json(run.directory / run_state.STATE_FILE, run.state)
+        return _save(run, unchecked_result(run.scenario, run.state, Verdict.INCONCLUSIVE))
     if not run.simulated:  # the simulator's loop handles stray exceptions itself
         asyncio.get_running_loop().set_exception_handler(
             lambda _, context: run.warn(context["message"], context.get("exception"))
@@ -119,9 +119,9 @@ async def _record(run: RunContext) -> None:
                 with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
                     work = _recorded_phases(run, stack)
                     await (work if run.simulated else unless(run.stranger.wait(), work))
-            for failure in filter(None, (run.evidence.error, run.episodes.error)):
+            for failure in filter(None, (run.evidence.error, run.injections.error)):
                 run.fail(failure)
-    except FolderError as error:
+    except DirectoryError as error:
         run.fail(error)
 
 
@@ -161,7 +161,7 @@ async def _passes_so_far(run: RunContext) -> bool:
     if run.interrupts.stop.is_set() or run.state.error:
         return False
     run.spool.drain()
-    so_far = Recording(run.folder, replace(run.scenario, final_power_cut=False), run.system, run.workload)
+    so_far = Recording(run.directory, replace(run.scenario, final_power_cut=False), run.system, run.workload)
     so_far.state = _completed_state(run)
     judge = partial(analyse, so_far, live=True)
     with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
@@ -175,7 +175,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
     await phases.up(run)
     if not run.simulated and not assembly.is_endpoints(run.scenario.backend):
         stack.enter_context(masking.withhold())
-    if phases.check_abilities(run):  # some machines learn only now what they lack
+    if phases.check_capabilities(run):  # some machines learn only now what they lack
         await phases.start(run)
         await phases.run_clients(run, generator)
 
@@ -200,15 +200,15 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Record starvation and the nodes' status. A simulation takes samples only for a premise."""
-    premises = (each for step in run.scenario.faults for each in (*step.before, *step.during))
-    if not (run.observed or any(each.sampled for each in premises)):
+    """Record starvation and the nodes' status. A simulation takes samples only for a precondition."""
+    preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
+    if not (run.observed or any(each.sampled for each in preconditions)):
         yield
         return
-    samples = progress.sample(run, spool.open(run.folder / STATUS_FILE))
+    samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))
     tasks = {"the samples of the nodes' status": asyncio.create_task(samples)}
     if not run.simulated:
-        starved = starvation.watch(run.clock, spool.open(run.folder / starvation.FILE))
+        starved = starvation.watch(run.clock, spool.open(run.directory / starvation.FILE))
         tasks["the watch for starvation"] = asyncio.create_task(starved)
         tasks["the operator"] = asyncio.create_task(recovery.stand_by(run))
     try:
@@ -230,10 +230,10 @@ def _judge(run: RunContext) -> RunResult:
         with run.interrupts.blocking(), run.phase("judge"):
             result = analyse(run.recording, live=True)
     except KeyboardInterrupt:
-        result = replace(unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE), interrupted=True)
+        result = replace(unchecked_result(run.scenario, run.state, Verdict.INCONCLUSIVE), interrupted=True)
     except Exception as error:
         run.fail(error)
-        result = unjudged(run.scenario, run.state, Verdict.INCONCLUSIVE)
+        result = unchecked_result(run.scenario, run.state, Verdict.INCONCLUSIVE)
     return result if run.state.error is None else _with_error(result, run.state.error)
 
 
@@ -259,14 +259,14 @@ def _completed_state(run: RunContext) -> run_state.RunState:
 def _save_state(run: RunContext) -> None:
     run.recording.state = _completed_state(run)
     try:
-        files.write_json(run.folder / run_state.STATE_FILE, run.state)
+        files.write_json(run.directory / run_state.STATE_FILE, run.state)
     except AckedError as error:
         run.fail(error)
 
 
 def _save(run: RunContext, result: RunResult) -> RunResult:
     try:
-        files.write_json(run.folder / RESULTS_FILE, result)
+        files.write_json(run.directory / RESULTS_FILE, result)
     except AckedError as error:
         return _with_error(result, str(error))
     return result

@@ -1,9 +1,9 @@
-"""Executes the fault plan. Each step becomes one episode, which runs in its own task.
+"""Executes the fault plan. Each step becomes one injection, which runs in its own task.
 
 Faults can therefore overlap. A slow injection delays no other fault, except on slow machines and in plans that
 wait for conditions (`order`). Once an injection has begun, the schedule always heals the fault, even after an
-error or an interrupt. A failing fault never stops the run. The error is recorded in the episode, which then proves
-nothing.
+error or an interrupt. A failing fault never stops the run. The error is recorded in the injection, which then
+proves nothing.
 
 Keeps the steps of a scenario in their order on slow machines, and in plans that wait for conditions.
 
@@ -23,22 +23,22 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.fault import Fault, World, effects_of
-from harness.api.injection import Effect, Episode, Proof, idle
+from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.errors import AckedError, NodeError
 from harness.history.history import Clock
-from harness.history.record.recording import EpisodeLog
+from harness.history.record.recording import InjectionLog
 from harness.masking import Mask
 from harness.randomness import Draws, derive
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
-from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Premise
+from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Precondition
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 
 INJECT_S = 30.0
-"""The time-out of an injection."""
+"""The timeout of an injection."""
 
 HEAL_S = 30.0
-"""The time-out of one attempt to heal."""
+"""The timeout of one attempt to heal."""
 
 HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
@@ -60,23 +60,23 @@ T = TypeVar("T")
 
 @dataclass
 class FaultSchedule:
-    """Runs step i of the plan as episode `first_id` + i. `patience_s` extends time-outs for slow machines.
+    """Runs step i of the plan as injection `first_id` + i. `patience_s` extends timeouts for slow machines.
 
     `wait_for` returns once a condition holds. `on_promoted` is awaited for each node that a step has promoted.
-    `meets` says whether an episode need not wait any longer for a premise.
+    `meets` says whether an injection need not wait any longer for a precondition.
     """
 
     plan: Sequence[tuple[FaultStep, Fault]]
     world: World
     targets: Targets
     clock: Clock
-    log: EpisodeLog
+    log: InjectionLog
     seed: int
     wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
     patience_s: float = 0.0
     first_id: int = 0
     on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
-    meets: Callable[[Premise, Episode], bool] | None = None
+    meets: Callable[[Precondition, Injection], bool] | None = None
     rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
     """Keeps the clients from calling, while a quiet step strikes."""
 
@@ -88,17 +88,17 @@ class FaultSchedule:
         self._struck = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self._injections: set[asyncio.Task[tuple[Proof, ...]]] = set()
+        self._inject_tasks: set[asyncio.Task[tuple[Evidence, ...]]] = set()
 
     def start(self, start_ns: int) -> None:
-        """Start all episodes. The `at_s` of each step counts from `start_ns`."""
+        """Start all injections. The `at_s` of each step counts from `start_ns`."""
         now_s, moments = (self.clock.now_ns() - start_ns) / 1e9, dict[Hashable, float]()
         for id_, (step, _) in self._steps.items():
             moments[id_, "inject"] = step.at_s
             if step.for_s is not None:
                 moments[id_, "heal"] = _heal_at_s(step)
         self._order = StepOrder(moments, now_s=now_s)
-        self._tasks = [asyncio.create_task(self._whole_episode(id_, start_ns)) for id_ in self._steps]
+        self._tasks = [asyncio.create_task(self._whole_injection(id_, start_ns)) for id_ in self._steps]
 
     async def wait_for_faults(self, *, due_by_s: float) -> None:
         """Wait until each fault that is due has struck or failed."""
@@ -125,21 +125,21 @@ class FaultSchedule:
     def interrupt(self) -> None:
         """Cancel the injections in progress, so that healing starts immediately."""
         self._ending.set()
-        for injection in self._injections:
+        for injection in self._inject_tasks:
             injection.cancel()
 
-    async def _whole_episode(self, id_: int, start_ns: int) -> None:
+    async def _whole_injection(self, id_: int, start_ns: int) -> None:
         try:
-            await self._episode(id_, *self._steps[id_], start_ns)
+            await self._injection(id_, *self._steps[id_], start_ns)
         finally:
             self._struck[id_].set()
             self._order.end((id_, "inject"))
             self._order.end((id_, "heal"))
 
-    async def _episode(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
+    async def _injection(self, id_: int, step: FaultStep, fault: Fault, start_ns: int) -> None:
         due_s = step.at_s - (self.clock.now_ns() - start_ns) / 1e9
         ended = await self._ends_before(step.at_s, due_s)
-        blank = Episode(
+        blank = Injection(
             id=id_,
             name=step.bind,
             fault=step.fault,
@@ -152,7 +152,7 @@ class FaultSchedule:
             self.log.record(_never_struck(blank, "the run ended before it was due"))
             return
         try:
-            await self._await_premises(step.before, step, blank)
+            await self._await_preconditions(step.before, step, blank)
             if not await self._comes_true(step.when, step):
                 if step.optional:
                     raise NodeError(_describe_miss(step, step.when))
@@ -172,7 +172,7 @@ class FaultSchedule:
             return
         if step.bind is not None:
             self.targets.bind(step.bind, found.nodes)
-        episode = replace(
+        injection = replace(
             blank,
             targets=found.nodes,
             aim=aim,
@@ -181,21 +181,21 @@ class FaultSchedule:
             still_primary=found.still_primary,
             from_ns=self.clock.now_ns(),
         )
-        self.log.record(episode)
+        self.log.record(injection)
         try:
             async with self.rest() if step.quiet else contextlib.nullcontext():
-                episode = replace(episode, from_ns=self.clock.now_ns()) if step.quiet else episode
-                episode = await self._inject(episode, fault)
-            if episode.injected_ns is not None:
+                injection = replace(injection, from_ns=self.clock.now_ns()) if step.quiet else injection
+                injection = await self._inject(injection, fault)
+            if injection.injected_ns is not None:
                 self._struck[id_].set()
                 self._order.end((id_, "inject"))
-                if episode.has_effect(Effect.PROMOTED) and episode.injection_proven:
-                    await self._after_promotion(episode)  # an act, which does not last
+                if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
+                    await self._after_promotion(injection)  # an act, which does not last
                 elif Effect.SWITCHED_OVER not in (blank.effects or ()):
                     await self._ends_before(_heal_at_s(step), step.for_s)
-                episode = await self._prove(await self._hold(episode, step), fault)
+                injection = await self._prove(await self._hold(injection, step), fault)
         finally:
-            await self._heal(episode, fault)
+            await self._heal(injection, fault)
 
     async def _comes_true(self, condition: Condition | None, step: FaultStep) -> bool:
         """Wait for a condition, and return whether it holds in time. Raises Interrupted at the run's end."""
@@ -206,24 +206,26 @@ class FaultSchedule:
             return True
         return False
 
-    async def _await_premises(self, premises: tuple[Premise, ...], step: FaultStep, episode: Episode) -> None:
+    async def _await_preconditions(
+        self, preconditions: tuple[Precondition, ...], step: FaultStep, injection: Injection
+    ) -> None:
         """Wait a bounded time. The step goes ahead in any case, because it may still show a violation."""
-        end_ns = self.clock.now_ns() + step.bound_s(premises) * 1e9
+        end_ns = self.clock.now_ns() + step.bound_s(preconditions) * 1e9
         while self.meets and self.clock.now_ns() < end_ns:
-            if all(self.meets(each, episode) for each in premises if each.awaited):
+            if all(self.meets(each, injection) for each in preconditions if each.awaited):
                 return
             await unless(self._ending.wait(), asyncio.sleep(LOOK_EVERY_S))
 
-    async def _hold(self, episode: Episode, step: FaultStep) -> Episode:
+    async def _hold(self, injection: Injection, step: FaultStep) -> Injection:
         """Let a fault last until the step's condition holds."""
         try:
-            await self._await_premises(step.during, step, episode)
+            await self._await_preconditions(step.during, step, injection)
             met = await self._comes_true(step.until, step)
-            return episode if met else _note_miss(episode, step, step.until)
+            return injection if met else _note_miss(injection, step, step.until)
         except Interrupted:
-            return episode
+            return injection
         except Exception as error:
-            return replace(episode, error=f"until: {_text(error)}")
+            return replace(injection, error=f"until: {_text(error)}")
 
     async def _find(self, aim: str | None, fault: Fault, draws: Draws) -> ResolvedTargets:
         async def is_alive(name: str) -> bool:
@@ -235,58 +237,60 @@ class FaultSchedule:
         await self.targets.until_able(found.nodes, suits)
         return found
 
-    async def _prove(self, episode: Episode, fault: Fault) -> Episode:
-        search = partial(fault.evidence, self.world, episode.targets)
+    async def _prove(self, injection: Injection, fault: Fault) -> Injection:
+        search = partial(fault.evidence, self.world, injection.targets)
         try:
-            proofs = await _within(self._inject_s, search, "the search for evidence")
+            evidence_items = await _within(self._inject_s, search, "the search for evidence")
         except Exception as error:
-            return replace(episode, error=f"evidence: {_text(error)}")
-        return _without_spared(replace(episode, injected=(*episode.injected, *proofs)))
+            return replace(injection, error=f"evidence: {_text(error)}")
+        return _without_spared(replace(injection, injected=(*injection.injected, *evidence_items)))
 
-    async def _after_promotion(self, episode: Episode) -> None:
+    async def _after_promotion(self, injection: Injection) -> None:
         with contextlib.suppress(Interrupted):
-            for node in episode.targets:
+            for node in injection.targets:
                 if self.on_promoted:
                     await unless(self._ending.wait(), self.on_promoted(node))
 
-    async def _inject(self, episode: Episode, fault: Fault) -> Episode:
-        injection = asyncio.create_task(
-            _within(self._inject_s, lambda: fault.inject(self.world, episode.targets), "the injection")
+    async def _inject(self, injection: Injection, fault: Fault) -> Injection:
+        task = asyncio.create_task(
+            _within(self._inject_s, lambda: fault.inject(self.world, injection.targets), "the injection")
         )
-        self._injections.add(injection)
+        self._inject_tasks.add(task)
         try:
-            await asyncio.wait({injection})
+            await asyncio.wait({task})
         finally:
-            self._injections.discard(injection)
-            await cancel_and_wait(injection)
+            self._inject_tasks.discard(task)
+            await cancel_and_wait(task)
         try:
-            proofs = injection.result()
+            evidence_items = task.result()
         except asyncio.CancelledError:
-            episode = replace(episode, error="the injection was interrupted")
+            injection = replace(injection, error="the injection was interrupted")
         except Exception as error:
-            episode = replace(episode, error=f"inject: {_text(error)}")
+            injection = replace(injection, error=f"inject: {_text(error)}")
         else:
-            episode = replace(
-                episode, effects=effects_of(fault), injected=proofs, injected_ns=self.clock.now_ns()
+            injection = replace(
+                injection, effects=effects_of(fault), injected=evidence_items, injected_ns=self.clock.now_ns()
             )
-        self.log.record(episode)
-        return episode
+        self.log.record(injection)
+        return injection
 
-    async def _heal(self, episode: Episode, fault: Fault) -> None:
-        episode = replace(episode, healing_ns=self.clock.now_ns())
-        self.log.record(episode)
-        targets, failure = episode.aimed_at, ""
+    async def _heal(self, injection: Injection, fault: Fault) -> None:
+        injection = replace(injection, healing_ns=self.clock.now_ns())
+        self.log.record(injection)
+        targets, failure = injection.aimed_at, ""
         for attempt in range(HEAL_ATTEMPTS):
             if attempt:
                 await asyncio.sleep(HEAL_PAUSE_S)
             try:
-                proofs = await _within(self._heal_s, lambda: fault.heal(self.world, targets), "the heal")
+                evidence_items = await _within(
+                    self._heal_s, lambda: fault.heal(self.world, targets), "the heal"
+                )
             except Exception as error:
                 failure = f"heal: {_text(error)}"
             else:
-                self.log.record(replace(episode, healed=proofs, until_ns=self.clock.now_ns()))
+                self.log.record(replace(injection, healed=evidence_items, until_ns=self.clock.now_ns()))
                 return
-        self.log.record(replace(episode, error="; ".join(filter(None, (episode.error, failure)))))
+        self.log.record(replace(injection, error="; ".join(filter(None, (injection.error, failure)))))
 
     async def _ends_before(self, at_s: float, seconds: float | None) -> bool:
         """Wait for the scenario's time `at_s`, `seconds` from now (None: never). Return whether the run ended."""
@@ -314,8 +318,10 @@ def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
             yield f"{what}: {value} {_UNITS[unit]}" if what and unit in _UNITS else f"{name}: {value}"
 
 
-def _note_miss(episode: Episode, step: FaultStep, condition: Condition | None) -> Episode:
-    return replace(episode, detail=", ".join(filter(None, (episode.detail, _describe_miss(step, condition)))))
+def _note_miss(injection: Injection, step: FaultStep, condition: Condition | None) -> Injection:
+    return replace(
+        injection, detail=", ".join(filter(None, (injection.detail, _describe_miss(step, condition))))
+    )
 
 
 def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
@@ -323,8 +329,8 @@ def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
     return f"{_MISSED[condition]} within {step.wait_s or WAIT_S:g} s"
 
 
-def _never_struck(episode: Episode, why: str) -> Episode:
-    return replace(episode, error=why, injected=(idle(why),))
+def _never_struck(injection: Injection, why: str) -> Injection:
+    return replace(injection, error=why, injected=(idle(why),))
 
 
 def _heal_at_s(step: FaultStep) -> float:
@@ -332,14 +338,14 @@ def _heal_at_s(step: FaultStep) -> float:
     return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
-def _without_spared(episode: Episode) -> Episode:
+def _without_spared(injection: Injection) -> Injection:
     """Move the nodes on which the fault was idle from `targets` to `spared`, and add those it also struck."""
-    nodes = {proof.node for proof in episode.injected if proof.idle}
-    spared = tuple(node for node in episode.targets if node in nodes or None in nodes)
+    nodes = {evidence.node for evidence in injection.injected if evidence.idle}
+    spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
     struck = dict.fromkeys(
-        (*episode.targets, *(each.node for each in episode.injected if each.shown and each.node))
+        (*injection.targets, *(each.node for each in injection.injected if each.shown and each.node))
     )
-    return replace(episode, targets=tuple(node for node in struck if node not in spared), spared=spared)
+    return replace(injection, targets=tuple(node for node in struck if node not in spared), spared=spared)
 
 
 async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str) -> T:

@@ -34,7 +34,7 @@ DISCONNECT_S = 5.0
 DOWN_S = 60.0
 
 
-def check_abilities(run: RunContext) -> bool:
+def check_capabilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
     run.state.left_out = capabilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
     run.plan = capabilities.feasible(run.plan, cluster=run.cluster, system=run.system)
@@ -83,11 +83,13 @@ async def _start(run: RunContext) -> None:
         try:
             primary = run.state.first_primary = await unless(run.died.wait(), _first_write(run, session))
         except (NodeError, Interrupted) as error:
-            deaths = "; ".join(death.description for death in run.state.deaths)
-            why = deaths if isinstance(error, Interrupted) else str(error)
-            if not deaths and not run.state.stranger:
+            unexpected_exits = "; ".join(
+                unexpected_exit.description for unexpected_exit in run.state.unexpected_exits
+            )
+            why = unexpected_exits if isinstance(error, Interrupted) else str(error)
+            if not unexpected_exits and not run.state.stranger:
                 why += await silences(system, run.nodes)
-            raise NodeError(f"{system.name} did not come up: {why}; logs: {run.folder / LOGS}") from error
+            raise NodeError(f"{system.name} did not come up: {why}; logs: {run.directory / LOGS}") from error
     try:
         run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
     except (NodeError, TimeoutError) as error:
@@ -105,7 +107,7 @@ async def _start(run: RunContext) -> None:
         except NodeError as error:
             run.warn(f"{primary} did not show its settings: {error}")
         files.write_json(
-            run.folder / CONTRACT_FILE, {"contract": system.contract(), "timeouts": system.timeouts}
+            run.directory / CONTRACT_FILE, {"contract": system.contract(), "timeouts": system.timeouts}
         )
 
 
@@ -172,14 +174,14 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
-        ruined=lambda: runbook.struck(run.episodes.episodes, runbook.RUINS),
+        ruined=lambda: runbook.struck(run.injections.injections, runbook.RUINS),
     )
     return FaultSchedule(
         run.plan,
         run.world,
         targets,
         run.clock,
-        run.episodes,
+        run.injections,
         run.scenario.seed,
         partial(conditions.wait_for, run, targets),
         run.patience_s,
@@ -225,7 +227,7 @@ async def fetch_logs(run: RunContext) -> None:
 
 async def _fetch_logs(run: RunContext, machine: Machine) -> None:
     for path in run.system.log_files(machine):
-        copy = run.folder / LOGS / machine.name / Path(path).name
+        copy = run.directory / LOGS / machine.name / Path(path).name
         try:
             if await machine.exists(path):
                 await machine.get(path, files.claim(copy))

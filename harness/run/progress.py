@@ -1,4 +1,4 @@
-"""Measures the progress of a run, and writes it into the run's folder for the live view.
+"""Measures the progress of a run, and writes it into the run's directory for the live view.
 
 Samples the role and the lag of each node, for the live view and the timeline.
 """
@@ -16,10 +16,10 @@ from typing_extensions import override
 
 from harness import plugins
 from harness.api.events import Applied, Elected, Started, SteppedDown, Stored, Truncated
-from harness.api.injection import Effect, Episode
+from harness.api.injection import Effect, Injection
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus, Role, System, primary_of
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from harness.history.history import Clock, Operation, Outcome
 from harness.history.record import run_state
 from harness.history.record.recording import Recording
@@ -36,14 +36,14 @@ _MOST_LATENCIES = 2000
 
 @contextlib.contextmanager
 def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Observer]:
-    """Yield an observer that records the run's progress and passes on warnings. May raise FolderError."""
+    """Yield an observer that records the run's progress and passes on warnings. May raise DirectoryError."""
     spool = Spool()
-    log = ProgressLog(run, spool.open(run.folder / run_state.PROGRESS_FILE), warn)
+    log = ProgressLog(run, spool.open(run.directory / run_state.PROGRESS_FILE), warn)
     try:
         spool.start()
         yield log
     finally:
-        with contextlib.suppress(FolderError):  # the run itself reports a full disk
+        with contextlib.suppress(DirectoryError):  # the run itself reports a full disk
             spool.close()
 
 
@@ -57,7 +57,7 @@ class ProgressLog(Observer):
         self._done = 0
         self._done_at = deque([(0, 0)])
         self._latencies: deque[tuple[int, int]] = deque(maxlen=_MOST_LATENCIES)
-        self._faults: dict[int, Episode] = {}
+        self._faults: dict[int, Injection] = {}
         self._nodes: dict[str, StatusSample] = {}
         self._reported: ReportedStatus | None = None
 
@@ -85,11 +85,11 @@ class ProgressLog(Observer):
         self._write_if_due()
 
     @override
-    def on_episode(self, episode: Episode) -> None:
-        if episode.until_ns is None and episode.error is None and not episode.idle:
-            self._faults[episode.id] = episode
+    def on_injection(self, injection: Injection) -> None:
+        if injection.until_ns is None and injection.error is None and not injection.idle:
+            self._faults[injection.id] = injection
         else:
-            self._faults.pop(episode.id, None)
+            self._faults.pop(injection.id, None)
         self._write()
 
     @override
@@ -130,7 +130,7 @@ class ProgressLog(Observer):
             faults=tuple(each.removesuffix(" of ") for each in faults),
             nodes=tuple(sorted(self._nodes.values(), key=lambda each: (len(each.node), each.node))),
         )
-        with contextlib.suppress(FolderError):
+        with contextlib.suppress(DirectoryError):
             self._file.append(msgspec.json.encode(line))
 
     def _rate(self, now_ns: int) -> float:
@@ -221,7 +221,7 @@ class ReportedStatus:
                 case SteppedDown():
                     statuses[node] = replace(statuses[node], role=Role.REPLICA)
 
-    def due(self, now_ns: int, active: Iterable[Episode]) -> tuple[StatusSample, ...]:
+    def due(self, now_ns: int, active: Iterable[Injection]) -> tuple[StatusSample, ...]:
         """Return new samples if it is time for them. A node that an active fault has stopped gives no answer."""
         if now_ns - self._sampled_ns < EVERY_S * 1e9:
             return ()
@@ -250,8 +250,8 @@ async def sample(run: RunContext, file: LineFile) -> None:
             run.sampled |= answers
             samples = tuple(meter.samples(began_ns, answers))
             run.observer.on_status(samples)
-            run.samples += samples if run.has_premises else ()
-            with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+            run.samples += samples if run.has_preconditions else ()
+            with contextlib.suppress(DirectoryError):  # the history's recorder reports a full disk
                 for each in samples:
                     file.append(msgspec.json.encode(each))
             await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))

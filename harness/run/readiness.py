@@ -203,7 +203,10 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 
     To wait for them would only cost time, so a simulation has none.
     """
-    died, dead = set() if run.simulated else {death.node for death in run.state.deaths}, []
+    died, dead = (
+        set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},
+        [],
+    )
     for node in filter(died.__contains__, run.nodes):
         with contextlib.suppress(NodeError):  # a machine that is out of reach may return
             dead += [] if await run.cluster.machines[node].alive() else [node]

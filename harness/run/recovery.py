@@ -1,8 +1,8 @@
 """The phase after the heal: wait until the system acknowledges writes again and its nodes agree.
 
 If the contract does not oblige the cluster to elect a primary, the harness acts as the operator and follows
-`harness.api.runbook`. The promotion is recorded as an episode, but it is not a fault: every write that one of the
-compared nodes held must survive it.
+`harness.api.runbook`. The promotion is recorded as an injection, but it is not a fault: every write that one of
+the compared nodes held must survive it.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Effect, Episode, NodeError, NodeStatus, System, runbook
+from harness.api import Effect, Injection, NodeError, NodeStatus, System, runbook
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
@@ -42,7 +42,7 @@ REACH_S = 10.0
 
 _PAUSE_S = 0.2
 _STEERED_IDS = 10_000
-"""A steered run numbers its faults as they come, so the operator's episodes begin here."""
+"""A steered run numbers its faults as they come, so the operator's injections begin here."""
 
 
 async def recover(run: RunContext) -> None:
@@ -56,8 +56,8 @@ async def cut_power(run: RunContext) -> None:
     """Cut and restore the power of all nodes, so that the next reads show what is on the disks."""
     state, unused = run.state, (*run.first_writes, *run.recovery_writes, *run.last_writes)
     run.recovery_writes, run.last_writes, run.rejoined_late = deque(unused[::2]), deque(unused[1::2]), True
-    state.last_primary, state.settled, state.counted, state.inspections = state.survivor, False, (), {}
-    state.recovered = state.protected = state.survivor = None
+    state.last_primary, state.settled, state.counted, state.inspections = state.final_primary, False, (), {}
+    state.recovered = state.protected = state.final_primary = None
     schedule = dataclasses.replace(phases.new_schedule(run), plan=run.final_plan, first_id=_next_id(run))
     run.schedules.append(schedule)
     schedule.start(run.clock.now_ns())
@@ -79,7 +79,7 @@ async def stand_by(run: RunContext) -> None:
     loop = asyncio.get_running_loop()
     since_s = loop.time()
     while True:
-        active = [each for each in run.episodes.episodes if each.until_ns is None]
+        active = [each for each in run.injections.injections if each.until_ns is None]
         nodes = tuple(node for node in run.nodes if node not in runbook.struck(active, [Effect.DISK_LOST]))
         asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
         hindered = any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active)
@@ -114,17 +114,17 @@ async def _recover(run: RunContext) -> None:
     loop, state = asyncio.get_running_loop(), run.state
     async with own_session(run) as session:
         try:
-            state.survivor, end = await _write_again(run, session)
+            state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
                 await _await_protection(run, session, end - loop.time())
             settling = await _settle(run, session, max(STILL_S, end - loop.time()))
             state.unsettled, state.settled, state.catching_up = settling
             state.recovered = True  # only now: a wait that is cut short must leave the outcome unknown
         except NodeError as error:
-            state.recovered, state.survivor = False, error.node if isinstance(error, DataGone) else None
-            run.doubt(str(error))
+            state.recovered, state.final_primary = False, error.node if isinstance(error, DataGone) else None
+            run.mark_inconclusive(str(error))
     if state.unsettled and not run.simulated:  # a request would change a simulated history
-        run.doubt((await silences(run.system, run.nodes)).removeprefix("; "))
+        run.mark_inconclusive((await silences(run.system, run.nodes)).removeprefix("; "))
 
 
 async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:
@@ -145,7 +145,7 @@ async def _write_again(run: RunContext, session: Session, *, rescued: bool = Fal
 async def _await_protection(run: RunContext, session: Session, wait_s: float) -> None:
     """Write until an acknowledgement is no longer degraded."""
     try:
-        run.state.survivor = await write_until_acknowledged(
+        run.state.final_primary = await write_until_acknowledged(
             run, session, run.last_writes, wait_s, degraded=False
         )
         run.state.protected = True
@@ -183,21 +183,21 @@ async def _rescue(run: RunContext) -> bool:
     if primary_of(statuses) is not None or not possible or not run.scenario.recovery_expected:
         return False
     run.spool.drain()
-    events = node_events.read(run.folder, machines, system, run.clock.origin).events
-    if runbook.reason(system.contract(), run.episodes.episodes, events, counted=counted) is None:
+    events = node_events.read(run.directory, machines, system, run.clock.origin).events
+    if runbook.reason(system.contract(), run.injections.injections, events, counted=counted) is None:
         return False
     try:
         await _promote_most_advanced(run, run.nodes, "by the runbook")
     except Exception as error:  # the system's code may raise anything
         if not isinstance(error, NodeError):
             run.save_traceback(error)
-        run.doubt(f"the operator could not promote a node: {error}")
+        run.mark_inconclusive(f"the operator could not promote a node: {error}")
         return False
     return True
 
 
 async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail: str) -> None:
-    """Promote the reachable node with the longest log. A failed promotion is recorded in its episode.
+    """Promote the reachable node with the longest log. A failed promotion is recorded in its injection.
 
     Raises NodeError if the nodes can't be compared, or if there is a primary by now.
     """
@@ -208,12 +208,12 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     best = await extremes(MOST_ADVANCED, run.system, reached)
     # Break a tie in favour of a node that may vote, and then of a member of the sync set.
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
-    if chosen in (ruined := runbook.struck(run.episodes.episodes, runbook.RUINS)):
+    if chosen in (ruined := runbook.struck(run.injections.injections, runbook.RUINS)):
         for node in nodes:
             if node not in (*reached, *ruined) and await run.world.runs(node):
                 raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
-    episode = Episode(
+    injection = Injection(
         id=_next_id(run),
         fault=runbook.PROMOTE,
         targets=(chosen,),
@@ -223,23 +223,23 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
         from_ns=from_ns,
         compared=tuple(reached),
     )
-    run.episodes.record(episode)
+    run.injections.record(injection)
     try:
         async with asyncio.timeout(INJECT_S + run.patience_s):
-            proofs = await fault.inject(run.world, episode.targets)
+            evidence_items = await fault.inject(run.world, injection.targets)
             now_ns = run.clock.now_ns()
-            episode = replace(episode, injected=proofs, injected_ns=now_ns, healing_ns=now_ns)
-            proofs = await fault.heal(run.world, episode.targets)
-            episode = replace(episode, healed=proofs, until_ns=run.clock.now_ns())
+            injection = replace(injection, injected=evidence_items, injected_ns=now_ns, healing_ns=now_ns)
+            evidence_items = await fault.heal(run.world, injection.targets)
+            injection = replace(injection, healed=evidence_items, until_ns=run.clock.now_ns())
     except Exception as error:
-        episode = replace(episode, error=f"{type(error).__name__}: {error}")
-    run.episodes.record(episode)
+        injection = replace(injection, error=f"{type(error).__name__}: {error}")
+    run.injections.record(injection)
 
 
 def _next_id(run: RunContext) -> int:
-    """Return the id for an episode that is no step of the plan."""
+    """Return the id for an injection that is no step of the plan."""
     first = _STEERED_IDS if run.steering else len(run.plan)
-    return first + sum(each.id >= first for each in run.episodes.episodes)
+    return first + sum(each.id >= first for each in run.injections.injections)
 
 
 async def _reach(run: RunContext, nodes: tuple[str, ...]) -> Mapping[str, NodeStatus]:

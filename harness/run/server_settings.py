@@ -21,9 +21,9 @@ from harness.api import (
     ClusterConfig,
     ConfigurableSystem,
     Configuration,
-    Death,
     Hosts,
     ServerSetting,
+    UnexpectedExit,
 )
 from harness.api.system import set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
@@ -39,7 +39,7 @@ _ERRORS = {each.__name__: each for each in (UsageError, MissingError)}
 class _Request(Struct):
     scenario: Scenario
     hosts: Hosts | None
-    folder: str
+    directory: str
 
 
 class _Reply(Struct):
@@ -49,13 +49,13 @@ class _Reply(Struct):
     notes: tuple[str, ...] = ()
 
 
-def ask(scenario: Scenario, hosts: Hosts | None, folder: Path) -> Configuration:
-    """Return the scenario's configuration with the server's answers. The server runs in the empty `folder`.
+def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configuration:
+    """Return the scenario's configuration with the server's answers. The server runs in the empty `directory`.
 
     Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
     """
     assert scenario.config is not None, "the question is about a configuration"
-    request = msgspec.json.encode(_Request(scenario, hosts, str(folder)))
+    request = msgspec.json.encode(_Request(scenario, hosts, str(directory)))
     done = subprocess.run(
         interpreter.command("-m", __name__), input=request, capture_output=True, check=False
     )
@@ -68,7 +68,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, folder: Path) -> Configuration:
         return replace(scenario.config, answers=reply.answers)
     if reply.kind in _ERRORS:
         raise _ERRORS[reply.kind](mask.text(". ".join((reply.error, *reply.notes))))
-    logs = (path.read_text(errors="replace") for path in sorted(folder.glob(f"{LOGS}/*/*.log")))
+    logs = (path.read_text(errors="replace") for path in sorted(directory.glob(f"{LOGS}/*/*.log")))
     pattern = plugins.load(ConfigurableSystem, scenario.system).refusal
     if refusal := describe_refusal(scenario.config, pattern, "\n".join((*logs, reply.error))):
         raise UsageError(mask.text(". ".join((refusal.rstrip("."), *reply.notes))))
@@ -89,17 +89,17 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     return f"{where}: the server refuses that: {reason}"
 
 
-async def _start_and_ask(scenario: Scenario, backend: Backend, folder: Path) -> Sequence[ServerSetting]:
-    system, deaths = assembly.system(scenario), list[Death]()
+async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> Sequence[ServerSetting]:
+    system, unexpected_exits = assembly.system(scenario), list[UnexpectedExit]()
     (node,), reason = assembly.node_names(1), "no answer"
     cluster = backend.cluster(
         ClusterConfig(
             names=(node,),
-            folder=folder,
+            directory=directory,
             ip=scenario.ip,
             disk_mb=assembly.disk_mb(scenario, system),
             ports=system.ports,
-            on_death=deaths.append,
+            on_unexpected_exit=unexpected_exits.append,
         )
     )
     async with contextlib.AsyncExitStack() as stack:
@@ -112,13 +112,13 @@ async def _start_and_ask(scenario: Scenario, backend: Backend, folder: Path) -> 
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(scenario.ready_s + assembly.patience_s(scenario)):
                     await system.start(cluster.machines[node])
-                    while not deaths:
+                    while not unexpected_exits:
                         try:
                             return await system.settings(node)
                         except NodeError as error:
                             reason = str(error)
                         await asyncio.sleep(_POLL_S)
-            raise NodeError(replace(deaths[0], log="").description if deaths else reason)
+            raise NodeError(replace(unexpected_exits[0], log="").description if unexpected_exits else reason)
         except (NodeError, UsageError) as error:
             if isinstance(system, ConfigurableSystem) and (release := await system.which_release(node)):
                 error.add_note(release)
@@ -130,7 +130,7 @@ def _serve() -> None:
     try:
         backend = assembly.backend(request.scenario, request.hosts)
         backend.enter()
-        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, backend, Path(request.folder)))))
+        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, backend, Path(request.directory)))))
     except AckedError as error:
         reply = _Reply(
             error=str(error), kind=type(error).__name__, notes=tuple(getattr(error, "__notes__", ()))

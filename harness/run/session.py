@@ -1,11 +1,11 @@
 """Performs the calls of one worker, times them, and records them.
 
-Only this module decides outcomes. A reply is OK, `OperationFailed` is FAIL, and a time-out or any other exception
+Only this module decides outcomes. A reply is OK, `OperationFailed` is FAIL, and a timeout or any other exception
 is INFO. After INFO a request may still be in flight, so the session retires the process: it drops the connections
 and continues under a new process id. With the scenario's `keep_clients`, the new process inherits the clients that
 allow this, as an application keeps its client after an error.
 
-The time-out of one call after another.
+The timeout of one call after another.
 
 It acts as `asyncio.timeout` does, whose timer for each call would take a sixth of the CPU of a write to Redis.
 """
@@ -26,7 +26,7 @@ from harness.run.context import RunContext
 from harness.tasks import is_being_cancelled
 
 CLOSE_S = 1.0
-"""The time-out for closing a client."""
+"""The timeout for closing a client."""
 
 
 SURE = 3
@@ -60,17 +60,17 @@ class Session:
     async def perform(self, invocation: Invocation, *, nothing: Reply | None = None) -> CallResult:
         """Make a call, record it, and return the result.
 
-        If the client raises DoesNotExist and `nothing` is given, the call succeeds with that reply. The time-out
+        If the client raises DoesNotExist and `nothing` is given, the call succeeds with that reply. The timeout
         cancels the client, but can't stop a client that ignores cancellation. If the caller is cancelled or the
         session is abandoned, the call stays in the history without a return.
 
-        Raises UsageError if the client lacks the operation or returns no `Reply`, and FolderError if the history
-        can't be written.
+        Raises UsageError if the client lacks the operation or returns no `Reply`, and DirectoryError if the
+        history can't be written.
         """
         run, reply, error, absent = self._run, None, None, False
         call_ns = run.clock.now_ns()
         id_ = run.recorder.call(invocation, process=self.process, call_ns=call_ns)
-        if run.has_premises and self.process >= 0 and run.workload.writes(invocation):
+        if run.has_preconditions and self.process >= 0 and run.workload.writes(invocation):
             run.writes[id_] = Operation(
                 id=id_, process=self.process, f=invocation.f, node=invocation.node, call_ns=call_ns
             )
@@ -153,7 +153,7 @@ class Session:
         return reply
 
     def abandon(self, worker: asyncio.Task[None]) -> None:
-        """Discard the result of the call in progress, and cancel its worker unless the time-out has done so."""
+        """Discard the result of the call in progress, and cancel its worker unless the timeout has done so."""
         self._abandoned = True
         if not (self._calling and self._timer.expired) or self._run.simulated:
             worker.cancel()

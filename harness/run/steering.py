@@ -1,4 +1,4 @@
-"""Lets another process inject and heal faults while the clients work. The pytest plug-in does that.
+"""Lets another process inject and heal faults while the clients work. The pytest plugin does that.
 
 The other process sends one request at a time over a packet socket, and closes the socket to end the run. A
 simulation stands still between requests, so the same requests always give the same run.
@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files
-from harness.api import Episode, NodeStatus
+from harness.api import Injection, NodeStatus
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.run import capabilities, status
 from harness.run.clients import ClientRunner
@@ -42,9 +42,9 @@ class InjectRequest(Struct, frozen=True, tag=True):
 
 
 class HealRequest(Struct, frozen=True, tag=True):
-    """Heal the episode with this id."""
+    """Heal the injection with this id."""
 
-    episode: int
+    injection: int
 
 
 class WaitRequest(Struct, frozen=True, tag=True):
@@ -63,7 +63,7 @@ SteeringRequest = InjectRequest | HealRequest | WaitRequest | StatusRequest
 class SteeringReply(Struct, frozen=True, kw_only=True):
     """The result of a request. `lacking` says why the machines or the system do not support a fault."""
 
-    episode: Episode | None = None
+    injection: Injection | None = None
     statuses: Mapping[str, NodeStatus] = {}
     lacking: str | None = None
 
@@ -108,11 +108,11 @@ class Steering:
             case InjectRequest(step):
                 return await self._inject(replace(step, at_s=self._since_s(self._started_ns)))
             case HealRequest(id_):
-                episode = self._run.episodes.episodes[id_]
-                lasted_s = self._steps[id_].for_s or self._since_s(episode.injected_ns or episode.from_ns)
+                injection = self._run.injections.injections[id_]
+                lasted_s = self._steps[id_].for_s or self._since_s(injection.injected_ns or injection.from_ns)
                 self._steps[id_] = replace(self._steps[id_], for_s=lasted_s)
                 await self._schedules[id_].heal_all()
-                return SteeringReply(episode=self._run.episodes.episodes[id_])
+                return SteeringReply(injection=self._run.injections.injections[id_])
             case WaitRequest(seconds):
                 await asyncio.sleep(seconds)
                 return SteeringReply()
@@ -130,15 +130,15 @@ class Steering:
         self._schedules.append(schedule)
         schedule.start(self._started_ns)
         await schedule.wait_for_faults(due_by_s=float("inf"))
-        return SteeringReply(episode=run.episodes.episodes[id_])
+        return SteeringReply(injection=run.injections.injections[id_])
 
     def _save(self) -> None:
         run = self._run
         limit_s = round(self._since_s(self._started_ns) + 2 * SHORTEST_S, 3)  # later than any rounded heal
         scenario = replace(run.scenario, faults=tuple(self._steps), time_limit_s=limit_s)
         run.scenario = run.recording.scenario = scenario
-        files.write_json(run.folder / SCENARIO_FILE, scenario)
-        files.write(run.folder / "scenario.yaml", scenario_file.dump(scenario).encode())
+        files.write_json(run.directory / SCENARIO_FILE, scenario)
+        files.write(run.directory / "scenario.yaml", scenario_file.dump(scenario).encode())
 
     def _since_s(self, at_ns: int) -> float:
         return max(SHORTEST_S, round((self._run.clock.now_ns() - at_ns) / 1e9, 3))

@@ -55,7 +55,7 @@ async def _anyone(node: str) -> bool:
 
 
 class ResolvedTargets(Struct, frozen=True, kw_only=True):
-    """The nodes that a target stands for, in cluster order. `Episode` explains the other fields."""
+    """The nodes that a target stands for, in cluster order. `Injection` explains the other fields."""
 
     nodes: tuple[str, ...]
     primary: str | None = None
@@ -66,8 +66,8 @@ class ResolvedTargets(Struct, frozen=True, kw_only=True):
 class Targets:
     """Resolves the targets of one run, and remembers the targets that steps have named.
 
-    `primary` is the initial primary. `runs` and `down` are the methods of `RunWorld`. `sampled` returns the
-    latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
+    `primary` is the initial primary. `runs` and `down` are the methods of `FaultCoordinator`. `sampled` returns
+    the latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
     returns the nodes whose disks a fault has struck.
     """
 

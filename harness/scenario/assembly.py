@@ -1,7 +1,7 @@
-"""Builds the plug-ins that a scenario names: machines, system, workload, faults, checkers and expectations.
+"""Builds the plugins that a scenario names: machines, system, workload, faults, checkers and expectations.
 
 The functions raise UsageError for an unknown name, SettingError for a refused option, and PluginError for any
-other exception in a plug-in.
+other exception in a plugin.
 
 Reads a system that is named as `FILE.yaml`. The file holds the settings of the system `program`.
 
@@ -41,7 +41,7 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     """Return the backend. Raises UsageError if `hosts` are missing, too few, or not wanted."""
     chosen = plugins.make(Backend, scenario.backend)
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # machines may need files beside it
-        chosen.refuse_folder(Path(scenario.system).parent)
+        chosen.refuse_directory(Path(scenario.system).parent)
     if hosts is None:
         if plugins.implements(chosen, Backend.on_hosts):
             raise UsageError(f"backend: {scenario.backend} runs on hosts; say which: --nodes-file or --node")
@@ -205,7 +205,7 @@ def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, A
     for name, value in changes.items():
         mergeable = isinstance(value, dict) and isinstance(settings.get(name), dict)
         settings[name] = settings[name] | value if mergeable else value
-    settings["folder"] = str(path.parent / str(settings.get("folder", "")))
+    settings["directory"] = str(path.parent / str(settings.get("directory", "")))
     try:
         return make(settings)
     except SettingError as error:

@@ -1,6 +1,6 @@
 """Validates the fields of a YAML document, and collects every mistake.
 
-A reader converts one node to a value or raises InvalidValue. `Validator` applies readers and plug-ins to nodes,
+A reader converts one node to a value or raises InvalidValue. `Validator` applies readers and plugins to nodes,
 and records their complaints with file, line and field.
 """
 
@@ -90,20 +90,20 @@ class Validator:
         return {key: value for key, value in values.items() if value is not None}
 
     def plugin_name(self, name: str, node: YamlNode) -> str:
-        """Make the path in a plug-in's name absolute."""
+        """Make the path in a plugin's name absolute."""
         return resolve_path(name, self.home(node))
 
     def home(self, node: YamlNode) -> Path:
-        """Return where the paths of a node start. Those on the command line start at the working folder."""
+        """Return where the paths of a node start. Those on the command line start at the working directory."""
         return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
         self, build: Callable[[], T], named: YamlNode, *options: YamlNode, also: Iterable[str] = ()
     ) -> T | None:
-        """Build a plug-in and return it, or return None if it is unknown or refuses its options.
+        """Build a plugin and return it, or return None if it is unknown or refuses its options.
 
-        `named` is the node that names the plug-in. A refused setting is looked up in each of `options`. `also`
-        lists keys that are allowed among the options but do not belong to the plug-in.
+        `named` is the node that names the plugin. A refused setting is looked up in each of `options`. `also`
+        lists keys that are allowed among the options but do not belong to the plugin.
         """
         try:
             return build()
@@ -118,7 +118,7 @@ class Validator:
     def reject_setting(
         self, error: SettingError, named: YamlNode, *options: YamlNode, also: Iterable[str] = ()
     ) -> None:
-        """Record a setting that a plug-in has refused. The other arguments are those of `plugin`."""
+        """Record a setting that a plugin has refused. The other arguments are those of `plugin`."""
         table = next((each for each in options if each.locate(error.field) is not None), options[0])
         where = table.locate(error.field) or named.key_where or named.where
         message = f"{error}{_spelling_hint(error, options[0], also)}"
@@ -145,11 +145,11 @@ def text(node: YamlNode) -> str:
 
 
 def name(node: YamlNode) -> str:
-    """Read a name that is safe as the name of a folder."""
+    """Read a name that is safe as the name of a directory."""
     value = text(node)
     if not _NAME.fullmatch(value):
         raise InvalidValue(
-            f"'{value}' can't name a folder; allowed: letters, digits, '.', '_' and '-', "
+            f"'{value}' can't name a directory; allowed: letters, digits, '.', '_' and '-', "
             "beginning with a letter or a digit, at most 80 characters"
         )
     return value
@@ -201,10 +201,10 @@ def address(node: YamlNode) -> str:
 
 
 def absolute(node: YamlNode) -> str:
-    """Read the absolute path of a folder other than the root."""
+    """Read the absolute path of a directory other than the root."""
     value = text(node)
     if not value.startswith("/") or value.strip("/") == "" or ".." in value.split("/"):
-        raise InvalidValue(f"'{value}' is not allowed; allowed: the full path of a folder, without '..'")
+        raise InvalidValue(f"'{value}' is not allowed; allowed: the full path of a directory, without '..'")
     return value.rstrip("/")
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 
 from harness.api.configuration import Configuration
-from harness.api.contract import Mode, Promise
+from harness.api.contract import Guarantee, Mode
 from harness.api.machine import LOG_LIMIT_MB
 from harness.api.runbook import POWER_CUT
 from harness.plugins import is_yaml
@@ -66,8 +66,8 @@ class Condition(enum.StrEnum):
     OVERDUE = "overdue"
 
 
-class Claim(enum.StrEnum):
-    """What a premise can claim. `docs/reference/scenarios.md` defines each claim."""
+class PreconditionKind(enum.StrEnum):
+    """What a precondition can claim. `docs/reference/scenarios.md` defines each claim."""
 
     ACKNOWLEDGED = "acknowledged"
     WRITING = "writing"
@@ -81,14 +81,14 @@ class Claim(enum.StrEnum):
     NEEDED_ROOM = "needed-room"
 
 
-class Premise(Struct, frozen=True, omit_defaults=True):
+class Precondition(Struct, frozen=True, omit_defaults=True):
     """What must have happened for a run to have asked its question.
 
     `of`, `since` and `after` name steps. The claim is about the targets `of` one, and about the time `since` one
     struck, or `after` one was healed. `count` and `seconds` say how much is enough.
     """
 
-    that: Claim
+    that: PreconditionKind
     of: str | None = None
     since: str | None = None
     after: str | None = None
@@ -103,12 +103,12 @@ class Premise(Struct, frozen=True, omit_defaults=True):
     @property
     def sampled(self) -> bool:
         """Whether only samples of a node's status can show it."""
-        return self.that in (Claim.RAN, Claim.CAUGHT_UP, Claim.REBUILDING)
+        return self.that in (PreconditionKind.RAN, PreconditionKind.CAUGHT_UP, PreconditionKind.REBUILDING)
 
     @property
     def awaited(self) -> bool:
         """Whether a step can wait for it. The evidence of a fault is complete only at its heal."""
-        return self.that not in (Claim.STRUCK, Claim.NEEDED_ROOM)
+        return self.that not in (PreconditionKind.STRUCK, PreconditionKind.NEEDED_ROOM)
 
 
 WAIT_S = 5.0
@@ -116,7 +116,7 @@ WAIT_S = 5.0
 
 
 class FaultStep(Struct, frozen=True, kw_only=True):
-    """One entry of the fault plan. It becomes an episode during the run.
+    """One entry of the fault plan. It becomes an injection during the run.
 
     `at_s` counts from the start of the clients. The fault is healed after `for_s`, or at the end of the run.
     `target` is a role, a node, `$name`, or several of these joined by "+". `$name` stands for the targets of the
@@ -135,9 +135,9 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     for_s: float | None = None
     when: Condition | None = None
     until: Condition | None = None
-    before: tuple[Premise, ...] = ()
-    """The premises of the injection. The step waits for them first, and a run that misses one is inconclusive."""
-    during: tuple[Premise, ...] = ()
+    before: tuple[Precondition, ...] = ()
+    """The preconditions of the injection. The step waits for them first, and a run that misses one is inconclusive."""
+    during: tuple[Precondition, ...] = ()
     """The same for the heal. Their time begins with the injection, unless they name another."""
     wait_s: float | None = None
     optional: bool = False
@@ -147,13 +147,13 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     @property
     def longest_wait_s(self) -> float:
-        """The longest time for which the step's conditions and premises can hold up the plan."""
+        """The longest time for which the step's conditions and preconditions can hold up the plan."""
         conditions_s = (bool(self.when) + bool(self.until)) * (self.wait_s or WAIT_S)
         return conditions_s + self.bound_s(self.before) + self.bound_s(self.during)
 
-    def bound_s(self, premises: tuple[Premise, ...]) -> float:
-        """Return how long the step waits for these premises."""
-        return max((each.seconds + (self.wait_s or WAIT_S) for each in premises), default=0.0)
+    def bound_s(self, preconditions: tuple[Precondition, ...]) -> float:
+        """Return how long the step waits for these preconditions."""
+        return max((each.seconds + (self.wait_s or WAIT_S) for each in preconditions), default=0.0)
 
 
 FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
@@ -168,7 +168,7 @@ class Asked(Struct, frozen=True, kw_only=True):
 
 
 def files_named(scenario: "Scenario") -> tuple[str, ...]:
-    """Return what the scenario may execute: plug-ins in files, paths in the settings, commands of faults."""
+    """Return what the scenario may execute: plugins in files, paths in the settings, commands of faults."""
     faults = (name for step in scenario.faults for name in (step.fault, step.otherwise or ""))
     checkers = (asked.name for asked in scenario.checkers)
     names = (scenario.backend, scenario.system, scenario.workload, *faults, *checkers)
@@ -182,7 +182,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """The description of one run. `make reference` copies the docstrings of the fields into the documentation."""
 
     name: str
-    """letters, digits, `.`, `_` and `-`; it names the run's folder"""
+    """letters, digits, `.`, `_` and `-`; it names the run's directory"""
     description: str = ""
     """what the scenario shows; the report prints it"""
     system: str = DEFAULT_SYSTEM
@@ -201,7 +201,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """your server's own configuration file, or a list of them"""
     settings: Mapping[str, Any] = {}
     """the settings of the system"""
-    promise: Promise | None = None
+    guarantee: Guarantee | None = None
     """`no acknowledged write is lost` forbids every loss, even one that the mode permits.
     `no acknowledged or read write is lost` also forbids the loss of whatever a read has shown"""
     workload: str = "append"
@@ -233,13 +233,13 @@ class Scenario(Struct, frozen=True, kw_only=True):
     final_power_cut: bool = False
     """if the run passes after its recovery, cut the power of all nodes, and then recover, read and judge again"""
     does_not_apply: str = ""
-    """why the contract rules out the premises of the faults; such a scenario does not run, and does not count"""
+    """why the contract rules out the preconditions of the faults; such a scenario does not run, and does not count"""
     generated: bool = False
     """a search chose the faults, so an idle fault does not make the run inconclusive"""
     checkers: tuple[Asked, ...] = ()
     """further checkers, with their options"""
     expect: Mapping[str, Any] = {}
-    """what the run must show, beyond the promise of its mode"""
+    """what the run must show, beyond the guarantee of its mode"""
 
     @property
     def recovery_expected(self) -> bool:

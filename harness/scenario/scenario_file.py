@@ -1,6 +1,6 @@
 """Reads and writes scenario files. All mistakes in a file are reported together.
 
-This module checks the names, types and ranges of the fields. Each plug-in checks its own options when it is
+This module checks the names, types and ranges of the fields. Each plugin checks its own options when it is
 built, so parsing a scenario also builds its system and its workload.
 
 The fault plan of a scenario file: a list of steps, each one fault with its target and times.
@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api import Backend, ConfigurableSystem
-from harness.api.checker import OfEpisode
+from harness.api.checker import OfInjection
 from harness.api.configuration import Configuration
-from harness.api.contract import Mode, Promise
+from harness.api.contract import Guarantee, Mode
 from harness.api.system import System
 from harness.api.workload import Workload
 from harness.errors import UsageError
@@ -35,10 +35,10 @@ from harness.scenario.scenario import (
     NOTHING,
     ROLES,
     Asked,
-    Claim,
     Condition,
     FaultStep,
-    Premise,
+    Precondition,
+    PreconditionKind,
     Scenario,
     numbered_replicas,
 )
@@ -58,7 +58,7 @@ FIELDS: Readers = {
     "disk_mb": fields.integer(32, 8192),
     "config": None,
     "settings": fields.mapping,
-    "promise": fields.choice(*Promise),
+    "guarantee": fields.choice(*Guarantee),
     "workload": None,
     "time_limit_s": fields.number(above=0),
     "operation_timeout_s": fields.number(above=0, most=3600),
@@ -94,7 +94,7 @@ LEAST_NODES: Mapping[Mode, tuple[int, str]] = {
 
 
 def load(path: Path, changes: Sequence[Override] = ()) -> Scenario:
-    """Read a scenario file and apply overrides. Paths of plug-ins are relative to the file."""
+    """Read a scenario file and apply overrides. Paths of plugins are relative to the file."""
     return parse(yaml_document.read_text(path), str(path), changes, base=path.parent)
 
 
@@ -122,7 +122,7 @@ def build(
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)
     system = workload = None
-    # A plug-in sees only valid input, so that one mistake does not cause a second message.
+    # A plugin sees only valid input, so that one mistake does not cause a second message.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
     if validator.valid("system", "mode", "nodes", "config", "settings", "seed"):
@@ -238,13 +238,13 @@ def _read_checker(validator: Validator, node: YamlNode) -> Asked:
 
 def _check_expectations(scenario: Scenario, node: YamlNode, validator: Validator) -> None:
     expectations = validator.plugin(partial(assembly.expectations, scenario.expect), node, node) or {}
-    episodes = dict.fromkeys(step.bind or step.fault for step in scenario.faults)
-    known = {*episodes, *(step.fault for step in scenario.faults)}
+    injections = dict.fromkeys(step.bind or step.fault for step in scenario.faults)
+    known = {*injections, *(step.fault for step in scenario.faults)}
     for name, (_, value) in expectations.items():
-        if isinstance(value, OfEpisode) and value.episode not in known:
-            listing = hint(value.episode, episodes) or "; the scenario has no faults"
+        if isinstance(value, OfInjection) and value.injection not in known:
+            listing = hint(value.injection, injections) or "; the scenario has no faults"
             validator.reject_key(
-                node[name], f"no fault of this scenario is called '{value.episode}'{listing}"
+                node[name], f"no fault of this scenario is called '{value.injection}'{listing}"
             )
 
 
@@ -263,15 +263,21 @@ _FIELDS: Readers = {
     "as": fields.name,
     "or": fields.text,
 }
-_PREMISE: Readers = {
-    "that": fields.choice(*Claim),
+_PRECONDITION: Readers = {
+    "that": fields.choice(*PreconditionKind),
     "of": fields.text,
     "since": fields.text,
     "after": fields.text,
     "count": fields.integer(0, 10**9),
     "seconds": fields.number(least=0),
 }
-_ABOUT_A_NODE = (Claim.SUCCESSOR, Claim.RETURNED, Claim.RAN, Claim.CAUGHT_UP, Claim.REBUILDING)
+_ABOUT_A_NODE = (
+    PreconditionKind.SUCCESSOR,
+    PreconditionKind.RETURNED,
+    PreconditionKind.RAN,
+    PreconditionKind.CAUGHT_UP,
+    PreconditionKind.REBUILDING,
+)
 _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
 """The attributes of FaultStep for keys that are Python keywords."""
 
@@ -317,7 +323,7 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
         return None
     before = len(validator.problems)
     values = {_ATTRIBUTES.get(key, key): value for key, value in validator.read_all(node, _FIELDS).items()}
-    values |= {key: tuple(_read_premises(node[key], validator)) for key in ("before", "during")}
+    values |= {key: tuple(_read_preconditions(node[key], validator)) for key in ("before", "during")}
     name = _fault_name(node, validator)
     validator.require(node, "at_s", "give the time in seconds after the clients start")
     options = validator.read(node[name], fields.mapping)
@@ -329,16 +335,16 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
     return step
 
 
-def _read_premises(premises: YamlNode, validator: Validator) -> Iterator[Premise]:
-    if not isinstance(premises.value, list | None):
-        validator.reject(premises, f"{premises} is not a list of premises")
-    for node in premises.elements:
-        values = validator.table(node, _PREMISE)
-        validator.require(node, "that", f"allowed: {', '.join(Claim)}")
+def _read_preconditions(preconditions: YamlNode, validator: Validator) -> Iterator[Precondition]:
+    if not isinstance(preconditions.value, list | None):
+        validator.reject(preconditions, f"{preconditions} is not a list of preconditions")
+    for node in preconditions.elements:
+        values = validator.table(node, _PRECONDITION)
+        validator.require(node, "that", f"allowed: {', '.join(PreconditionKind)}")
         if values.get("that") in _ABOUT_A_NODE:
             validator.require(node, "of", "name the step that struck that node")
         if "that" in values:
-            yield Premise(**values)
+            yield Precondition(**values)
 
 
 def _fault_name(node: YamlNode, validator: Validator) -> str:
@@ -384,9 +390,11 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
         if step.bind and bound.setdefault(f"${step.bind}", (step.at_s, index))[1] != index:
             validator.reject(nodes[index]["as"], f"'{step.bind}' is already the name of an earlier step")
     for index, step in enumerate(steps):
-        for name in (name for premise in (*step.before, *step.during) for name in premise.names):
+        for name in (name for precondition in (*step.before, *step.during) for name in precondition.names):
             if f"${name}" not in bound:
-                validator.reject(nodes[index], f"a premise refers to '{name}', but no step has that name")
+                validator.reject(
+                    nodes[index], f"a precondition refers to '{name}', but no step has that name"
+                )
         target = nodes[index]["target"]
         for token in _tokens(step.target):
             if token.startswith("$") and token not in bound:
@@ -406,9 +414,11 @@ def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list
         repeats = bisect.bisect_right(named.get(token, ()), at_s)
         return f"{token}.{repeats + 1}" if repeats else token
 
-    def renamed(premise: Premise, at_s: float) -> Premise:
-        names = {"of": premise.of, "since": premise.since, "after": premise.after}
-        return replace(premise, **{key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name})
+    def renamed(precondition: Precondition, at_s: float) -> Precondition:
+        names = {"of": precondition.of, "since": precondition.since, "after": precondition.after}
+        return replace(
+            precondition, **{key: latest(f"${name}", at_s)[1:] for key, name in names.items() if name}
+        )
 
     later = [
         replace(

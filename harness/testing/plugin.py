@@ -1,4 +1,4 @@
-"""The options, the marker, the fixtures and the hooks of the pytest plug-in.
+"""The options, the marker, the fixtures and the hooks of the pytest plugin.
 
 A project opts in with `addopts = -p harness.testing.plugin`. Only the fixtures import the rest of Acked, so the
 project's other tests start quickly, and work even if the project has a `nodes` of its own.
@@ -28,7 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--acked-seed", metavar="N", type=int, help="Use this seed instead.")
     add(
         "--acked-results",
-        metavar="FOLDER",
+        metavar="DIRECTORY",
         type=Path,
         default="runs",
         help="Keep the runs here. Default: runs",

@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 from harness import interpreter
-from harness.api import Episode, NodeStatus
+from harness.api import Injection, NodeStatus
 from harness.api.system import primary_of
 from harness.errors import AckedError
 from harness.files import Scratch
@@ -37,19 +37,19 @@ from harness.verdict import Verdict
 
 __tracebackhide__ = True
 
-_SUMMARY = re.compile(rb'\{"name":.*"folder":.*\}$', re.MULTILINE)
+_SUMMARY = re.compile(rb'\{"name":.*"directory":.*\}$', re.MULTILINE)
 """Finds the output of `acked run --json` among the lines that an adapter may print."""
 
 
 class FinishedRun(RunResult, frozen=True, kw_only=True):
-    """The result of a run, and the run's folder."""
+    """The result of a run, and the run's directory."""
 
-    folder: Path
+    directory: Path
 
     @property
     def page(self) -> Path:
         """The HTML report."""
-        return self.folder / REPORT_FILE
+        return self.directory / REPORT_FILE
 
     def assert_passed(self) -> None:
         """Raise AssertionError with the run's findings, unless the verdict is `passed`."""
@@ -61,11 +61,11 @@ class FinishedRun(RunResult, frozen=True, kw_only=True):
 
 
 class _Child:
-    """The process of one run. `folder` is known once the process has ended with a result."""
+    """The process of one run. `directory` is known once the process has ended with a result."""
 
     def __init__(self, scenario: Scenario, options: Sequence[str], *, steered: bool) -> None:
         self.scenario = scenario
-        self.folder: Path | None = None
+        self.directory: Path | None = None
         self.channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._scratch, self._message = Scratch(), ""
         path, self._stdout, self._stderr = (
@@ -92,11 +92,11 @@ class _Child:
             with self._scratch:
                 self._message = self._stderr.read_text(errors="replace")
                 if summaries := _SUMMARY.findall(self._stdout.read_bytes()):
-                    self.folder = Path(json.loads(summaries[-1])["folder"])
+                    self.directory = Path(json.loads(summaries[-1])["directory"])
 
     @contextlib.contextmanager
     def stopping_on_errors(self) -> Iterator[None]:
-        """Ask the run to stop if Ctrl-C or a test's time-out interrupts the block."""
+        """Ask the run to stop if Ctrl-C or a test's timeout interrupts the block."""
         try:
             yield
         except BaseException:
@@ -106,12 +106,12 @@ class _Child:
     def result(self) -> FinishedRun:
         """Wait for the run. Skip the test if the run was skipped, and fail it if the run has no result."""
         self.wait()
-        if self.folder is None:
+        if self.directory is None:
             pytest.fail(self._message or f"acked run ended with {self._process.returncode}", pytrace=False)
-        result = json_lines.read_record(self.folder / run_directory.RESULTS_FILE, RunResult)
+        result = json_lines.read_record(self.directory / run_directory.RESULTS_FILE, RunResult)
         if result.skipped:
             pytest.skip(result.skipped)
-        return FinishedRun(**msgspec.structs.asdict(result), folder=self.folder)
+        return FinishedRun(**msgspec.structs.asdict(result), directory=self.directory)
 
 
 class LiveCluster:
@@ -119,7 +119,7 @@ class LiveCluster:
 
     def __init__(self, child: _Child, base: Path) -> None:
         self._child, self._base = child, base
-        self._episodes: list[Episode] = []
+        self._injections: list[Injection] = []
         self.finished = False
 
     def wait(self, seconds: float) -> None:
@@ -137,7 +137,7 @@ class LiveCluster:
         """Return the primary with the highest epoch, or None if no node claims that role."""
         return primary_of(self.status())
 
-    def inject(self, fault: str, target: str | None = None, **options: Any) -> Episode:
+    def inject(self, fault: str, target: str | None = None, **options: Any) -> Injection:
         """Inject a fault as a scenario would, and return when it has struck. It lasts until `heal` or `finish`.
 
         Skips the test if the machines do not support the fault, and fails it if the injection fails.
@@ -147,29 +147,29 @@ class LiveCluster:
         entry = {fault: options, "at_s": 0, **({"target": target} if target else {})}
         cluster = scenario_file.plain(self._child.scenario)
         (step,) = _parse(cluster, "the cluster", {"faults": [entry]}, self._base).faults
-        return self._episode(steering.InjectRequest(step))
+        return self._injection(steering.InjectRequest(step))
 
-    def heal(self, episode: Episode) -> Episode:
-        """Heal a fault, and return its episode with all evidence. Fails the test if the heal fails."""
-        if not any(episode is own for own in self._episodes):
-            pytest.fail("heal() takes an episode that inject() of the same cluster returned")
-        return self._episode(steering.HealRequest(episode.id))
+    def heal(self, injection: Injection) -> Injection:
+        """Heal a fault, and return its injection with all evidence. Fails the test if the heal fails."""
+        if not any(injection is own for own in self._injections):
+            pytest.fail("heal() takes an injection that inject() of the same cluster returned")
+        return self._injection(steering.HealRequest(injection.id))
 
     def finish(self) -> FinishedRun:
         """Stop the clients, heal all faults, read what survived, and return the verdict."""
         self.finished = True
         return self._child.result()
 
-    def _episode(self, request: SteeringRequest) -> Episode:
+    def _injection(self, request: SteeringRequest) -> Injection:
         reply = self._ask(request)
-        if reply.episode is None:
+        if reply.injection is None:
             if (run := self.finish()).verdict is Verdict.FAILED:  # a skip must not hide it
                 run.assert_passed()
             pytest.skip(str(reply.lacking))
-        if reply.episode.error:
-            pytest.fail(escape_invisible(f"{reply.episode.fault}: {reply.episode.error}"))
-        self._episodes.append(reply.episode)
-        return reply.episode
+        if reply.injection.error:
+            pytest.fail(escape_invisible(f"{reply.injection.fault}: {reply.injection.error}"))
+        self._injections.append(reply.injection)
+        return reply.injection
 
     def _ask(self, request: SteeringRequest) -> SteeringReply:
         if self.finished:
@@ -187,7 +187,7 @@ class Acked:
 
     test: str
     base: Path
-    """The folder of the test's file. Relative paths start here."""
+    """The directory of the test's file. Relative paths start here."""
     results: Path
     marked: Mapping[str, Any]
     forced: Mapping[str, Any]
@@ -221,7 +221,7 @@ class Acked:
 
     def pages(self) -> list[Path]:
         """Return the pages of the runs that have ended."""
-        return [child.folder / REPORT_FILE for child in self._children if child.folder]
+        return [child.directory / REPORT_FILE for child in self._children if child.directory]
 
     def __repr__(self) -> str:
         return f"<Acked, with runs in {self.results}>"

@@ -1,1 +1,1 @@
-"""Every mode against every fault: the matrix and its cells."""
+"""Every mode against every fault: the matrix and its test cases."""

@@ -1,8 +1,8 @@
-"""The textbook comparison of async, semi-sync and sync, filled with the values that a verification measured.
+"""The example comparison of async, semi-sync and sync, filled with the values that a verification measured.
 
-Copies and losses come from the matrix. For the rest, each mode has one cell: its nodes are 2 ms apart, then 20 ms,
-and then one replica is slow, and at last dead. Without those delays the modes would differ by less than the noise.
-A value without evidence is "not measured": the contract never fills a gap.
+Copies and losses come from the matrix. For the rest, each mode has one test case: its nodes are 2 ms apart, then
+20 ms, and then one replica is slow, and at last dead. Without those delays the modes would differ by less than
+the noise. A value without evidence is "not measured": the contract never fills a gap.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,7 +26,7 @@ FEWEST_WRITES = 5
 """A median needs this many acknowledged writes."""
 
 _PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
-_CELL = "latency"
+_TEST_CASE = "latency"
 # A plan with a condition keeps its order, so a slow injection can't make two measurements overlap.
 _NEAR = FaultStep(
     fault="flaky",
@@ -45,16 +45,16 @@ _SLOW = FaultStep(
 _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead")
 
 
-def cells(plan: Plan) -> Iterator[VerifyRun]:
-    """Yield the cells that only the comparison needs. A plan that names columns, cases or scenarios has none."""
+def plan_test_cases(plan: Plan) -> Iterator[VerifyRun]:
+    """Yield the test cases that only the comparison needs. A plan that names columns, cases or scenarios has none."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or not plan.by_default or plan.examples or plan.scenarios:
         return
-    yield from (_cell(plan, mode) for mode in modes)
+    yield from (_test_case(plan, mode) for mode in modes)
 
 
-def _cell(plan: Plan, mode: Mode) -> VerifyRun:
-    name = f"{mode}-{_CELL}"
+def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
+    name = f"{mode}-{_TEST_CASE}"
     scenario = Scenario(
         name=name,
         description=f"Measures the latency of writes in mode {mode}, for the comparison of modes.",
@@ -65,21 +65,25 @@ def _cell(plan: Plan, mode: Mode) -> VerifyRun:
         clients=16,  # enough that a waiting write does not delay the next call
         rate=50.0,
         time_limit_s=3.5,
-        seed=seed_of(plan.seed, _CELL),  # all modes get the same simulated hardware
+        seed=seed_of(plan.seed, _TEST_CASE),  # all modes get the same simulated hardware
         faults=(_NEAR, _FAR, _STILL_FAR, _SLOW, _DEAD),
         expect={"loss": "none"} if plan.expect_no_loss else {},
     )
-    return VerifyRun(name=name, cell=name, scenario=scenario)
+    return VerifyRun(name=name, test_case=name, scenario=scenario)
 
 
 def of(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
     """Return the comparison on one backend, or None if the matrix has fewer than two of its modes."""
-    matrix = [(cell, result) for cell, result in done if cell.fault and cell.scenario.backend == backend]
-    by_name = {cell.name: result for cell, result in done}
+    matrix = [
+        (test_case, result)
+        for test_case, result in done
+        if test_case.fault and test_case.scenario.backend == backend
+    ]
+    by_name = {test_case.name: result for test_case, result in done}
     columns = [
         _ModeRuns(mode, rows, by_name)
         for mode in MODES
-        if (rows := [(cell, result) for cell, result in matrix if cell.scenario.mode is mode])
+        if (rows := [(test_case, result) for test_case, result in matrix if test_case.scenario.mode is mode])
     ]
     if len(columns) < 2:
         return None
@@ -90,37 +94,38 @@ def of(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison 
 
 
 class _Unmeasured(Exception):
-    """The runs don't show a value. The arguments are the reason and, optionally, the name of a cell."""
+    """The runs don't show a value. The arguments are the reason and, optionally, the name of a test case."""
 
 
 class _ModeRuns(Struct, frozen=True):
-    """One mode's row of the matrix, and all results by the name of their cell."""
+    """One mode's row of the matrix, and all results by the name of their test case."""
 
     mode: Mode
     matrix: Sequence[tuple[VerifyRun, RunResult]]
     by_name: Mapping[str, RunResult]
 
     def fault_scenario(self, name: str) -> tuple[str, RunResult]:
-        """Return the name and the result of a failure's cell, if it lost writes or passed."""
-        for cell, result in self.matrix:
-            if cell.fault == name and (
+        """Return the name and the result of a failure's test case, if it lost writes or passed."""
+        for test_case, result in self.matrix:
+            if test_case.fault == name and (
                 result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
             ):
-                return cell.name, result
-        raise _Unmeasured(f"{name} was not judged")
+                return test_case.name, result
+        raise _Unmeasured(f"{name} was not applicable")
 
     def stretch(self, step: FaultStep) -> tuple[str, Stretch]:
-        """Return the name of a cell, and its writes during a step."""
-        name = f"{self.mode}-{_CELL}"
+        """Return the name of a test case, and its writes during a step."""
+        name = f"{self.mode}-{_TEST_CASE}"
         if (result := self.by_name.get(name)) is None:
-            raise _Unmeasured("no such cell ran")
+            raise _Unmeasured("no such test case ran")
         if result.verdict is not Verdict.PASSED:
             raise _Unmeasured(
-                "the cell was skipped" if result.skipped else f"the cell ended as {result.verdict}", name
+                "the test case was skipped" if result.skipped else f"the test case ended as {result.verdict}",
+                name,
             )
         if result.failovers:
             raise _Unmeasured("a failover disturbed the run", name)
-        found = next((each for each in result.stretches if each.episode == step.bind), None)
+        found = next((each for each in result.stretches if each.injection == step.bind), None)
         if found is None or found.called < FEWEST_WRITES:
             raise _Unmeasured("too few writes were called", name)
         return name, found
@@ -135,16 +140,16 @@ def _value(measure: Callable[[_ModeRuns], MeasuredValue], runs: _ModeRuns) -> Me
 
 def _copies(runs: _ModeRuns) -> MeasuredValue:
     found = [
-        (check.figures["fewest_disks"], check.figures["judged"], cell)
-        for cell, result in runs.matrix
+        (check.statistics["fewest_disks"], check.statistics["judged"], test_case)
+        for test_case, result in runs.matrix
         for check in result.checks
-        if "fewest_disks" in check.figures
+        if "fewest_disks" in check.statistics
     ]
     if not found:
         raise _Unmeasured("no node reported its copies")
-    fewest, _, cell = min(found, key=lambda each: each[0])
+    fewest, _, test_case = min(found, key=lambda each: each[0])
     detail = f"the fewest among {sum(writes for _, writes, _ in found):,} writes"
-    return MeasuredValue(f"{fewest} of {cell.scenario.nodes} disks", detail, cell.name)
+    return MeasuredValue(f"{fewest} of {test_case.scenario.nodes} disks", detail, test_case.name)
 
 
 def _loss(runs: _ModeRuns, fault_scenario: str) -> MeasuredValue:
@@ -168,18 +173,18 @@ def _blocked(stretch: Stretch) -> bool:
 
 
 def _best_for(runs: _ModeRuns) -> MeasuredValue:
-    for cell, result in runs.matrix:
+    for test_case, result in runs.matrix:
         if result.verdict is Verdict.FAILED:
-            return MeasuredValue("no advice", "a cell of this mode fails", cell.name)
+            return MeasuredValue("no advice", "a test case of this mode fails", test_case.name)
     if runs.fault_scenario(_PRIMARY_DESTROYED)[1].lost:
         return MeasuredValue("data that you can afford to lose", "caches, metrics, copies at a distant site")
-    for cell, result in runs.matrix:
+    for test_case, result in runs.matrix:
         if (
             result.lost
-            and cell.fault != _POWER_TOO
-            and cell.fault in fault_scenarios.of_system(cell.scenario.system)
+            and test_case.fault != _POWER_TOO
+            and test_case.fault in fault_scenarios.of_system(test_case.scenario.system)
         ):
-            return MeasuredValue("no advice", f"it loses writes in {cell.fault}", cell.name)
+            return MeasuredValue("no advice", f"it loses writes in {test_case.fault}", test_case.name)
     if runs.fault_scenario(_POWER_TOO)[1].lost:
         return MeasuredValue(
             "data that must survive one machine's loss", "replicas with separate power supplies"

@@ -1,7 +1,7 @@
 """Does an adapter do what Acked relies on? Each of its methods is exercised once, on running servers.
 
 A verdict is only as good as the adapter: a kill that leaves the server running hides losses, and a client that
-calls a time-out a failure gets a correct system accused.
+calls a timeout a failure gets a correct system accused.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from harness.api import Cluster, Failover, OperationFailed, Reply, System, statu
 from harness.api.system import primary_of, set_up
 from harness.errors import PluginError
 from harness.run import phases
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.hangs import CURE
 from harness.run.interrupts import unless
 from harness.run.status import ask, silences
@@ -36,7 +36,7 @@ _FIRST_EPHEMERAL_PORT = 32768
 
 
 class StepResult(NamedTuple):
-    """The result of one step. `missing` is for an optional ability, `wrong` for what would spoil verdicts."""
+    """The result of one step. `missing` is for an optional capability, `wrong` for what would spoil verdicts."""
 
     step: str
     state: Literal["ok", "missing", "wrong", "not tried"]
@@ -48,11 +48,11 @@ class _Alarm(Exception):
 
 
 class _Missing(Exception):
-    """The adapter lacks an optional ability."""
+    """The adapter lacks an optional capability."""
 
 
 async def check_adapter(
-    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[api.Death | str]
+    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[api.UnexpectedExit | str]
 ) -> AsyncIterator[StepResult]:
     """Yield the result of each step. The cluster must be up; the caller tears it down.
 
@@ -160,7 +160,7 @@ async def _lag(subject: Subject) -> str:
 
 
 async def _cancel(subject: Subject) -> str:
-    """Cancel each kind of call while it connects, and while it waits for its answer, as time-outs do in a run."""
+    """Cancel each kind of call while it connects, and while it waits for its answer, as timeouts do in a run."""
 
     async def cancel_after(*waits_s: float) -> None:
         calls = (
@@ -252,7 +252,7 @@ async def _time_out(subject: Subject) -> str:
         return "an append to a stopped server has an unknown outcome"
     await subject.eventually(subject.write)
     if element in (await subject.eventually(lambda: subject.call("get", KEY))).value:
-        raise Wrong("an append raised OperationFailed and happened later: raise another error for a time-out")
+        raise Wrong("an append raised OperationFailed and happened later: raise another error for a timeout")
     return "an append to a stopped server failed, and did not happen later"
 
 
@@ -323,9 +323,9 @@ async def _rejoin(subject: Subject) -> str:
 
 
 async def _stop(subject: Subject) -> str:
-    if (proof := await _strike(subject, "stop", _replica(subject) or subject.primary)).remark:
-        raise _Missing(f"{proof.remark}. Define `stop`, or Acked kills the server at each shutdown")
-    return f"{proof.what}. It started again, and has the newest write"
+    if (evidence := await _strike(subject, "stop", _replica(subject) or subject.primary)).remark:
+        raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
+    return f"{evidence.what}. It started again, and has the newest write"
 
 
 async def _switch_over(subject: Subject) -> str:
@@ -344,25 +344,28 @@ def _replica(subject: Subject) -> str | None:
     )
 
 
-async def _strike(subject: Subject, name: str, node: str) -> api.Proof:
+async def _strike(subject: Subject, name: str, node: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
-    fault, world = plugins.make(api.Fault, name, {}), RunWorld(cluster=subject.cluster, system=subject.system)
+    fault, world = (
+        plugins.make(api.Fault, name, {}),
+        FaultCoordinator(cluster=subject.cluster, system=subject.system),
+    )
     try:
-        proof, *_ = await fault.inject(world, (node,))
+        evidence, *_ = await fault.inject(world, (node,))
     finally:
         await fault.heal(world, (node,))
     await subject.settle()
-    if not proof.shown:
-        raise Wrong(proof.what)
-    return proof
+    if not evidence.shown:
+        raise Wrong(evidence.what)
+    return evidence
 
 
 async def _timeouts(subject: Subject) -> str:
-    """Compare the declared timeouts with a failover. A second try allows for a split vote or a busy host."""
+    """Compare the declared timeouts with a failover. A retry allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
     if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
-        return "no time-out replaces the primary"
+        return "no timeout replaces the primary"
     took_s = await _time_failover(subject)
     if took_s > subject.failover_s:
         took_s = min(took_s, await _time_failover(subject))
@@ -373,12 +376,12 @@ async def _timeouts(subject: Subject) -> str:
         else "`timeouts` has none"
     )
     if took_s > subject.failover_s or not subject.longest_timeout_s:
-        raise Wrong(f"{took}, but {declared}. Failures would end too early: declare that time-out")
+        raise Wrong(f"{took}, but {declared}. Failures would end too early: declare that timeout")
     return f"{took}, and {declared}"
 
 
 async def _time_failover(subject: Subject) -> float:
-    """Pause the primary until another node leads. A kill would close connections, and so spare the time-outs."""
+    """Pause the primary until another node leads. A kill would close connections, and so spare the timeouts."""
     await subject.settle()
     loop = asyncio.get_running_loop()
     others = tuple(node for node in subject.nodes if node != subject.primary)
@@ -391,7 +394,7 @@ async def _time_failover(subject: Subject) -> float:
                     raise _Missing("the other nodes are too few to replace a silent primary")
                 raise Wrong(
                     f"a silent primary was not replaced within {took_s:.0f} s: "
-                    f"declare the time-out in `timeouts`, "
+                    f"declare the timeout in `timeouts`, "
                     "or a manual `failover` in the contract"
                 )
         # A replaced primary that wakes would test the system's fencing, and not the adapter.
@@ -467,5 +470,5 @@ _STEPS = (  # the name, the step, and whether the later steps depend on it
     ("switchover", _switch_over, False),
     ("timeouts", _timeouts, False),
     ("order", _order, False),
-    ("time-out", _time_out, False),  # last, because some servers refuse to fail over after a long pause
+    ("timeout", _time_out, False),  # last, because some servers refuse to fail over after a long pause
 )

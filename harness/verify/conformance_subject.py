@@ -17,7 +17,7 @@ from harness.scenario.scenario import Scenario
 T = TypeVar("T")
 
 ANSWER_S = 5.0
-"""How long one call may take. A client's own time-out is tested only if it is shorter."""
+"""How long one call may take. A client's own timeout is tested only if it is shorter."""
 
 PROMOTION_S = 2.0
 """A failover may take this much longer than two rounds of the longest timeout."""

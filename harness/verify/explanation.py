@@ -1,6 +1,6 @@
 """The answer for a user's own configuration: what loses writes, why, what mends that, and what was not tested.
 
-From the risks of a configuration to complete remedies, and to the file that tells an operator how to apply one.
+From the risks of a configuration to complete fixes, and to the file that tells an operator how to apply one.
 
 One change can uncover another risk: a relay log matters only once commits wait for it. So Acked asks the adapter
 again with each change in place, until no new risk appears.
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.api import ConfigurableSystem, Configuration, Failover, Remedy, Risk
+from harness.api import ConfigurableSystem, Configuration, Failover, Fix, Risk
 from harness.batch.suite import Purpose
 from harness.history.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
 from harness.history.record.run_directory import LOGS
@@ -28,11 +28,11 @@ from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 
-REMEDY = "remedy-"
+FIX = "fix-"
 """The prefix of a run that repeats a failure with the proposed changes."""
 
 _LONGEST_QUOTE = 300
-_TRIED, _ALL = "remedy", "remedy-all"
+_TRIED, _ALL = "fix", "fix-all"
 
 
 class Explainer:
@@ -48,27 +48,31 @@ class Explainer:
         self._risks = tuple(risk for risk, _ in self._with_hidden)
         self._settings = {each.name: str(each) for each in self._config.answers}
 
-    def remedy(self, runs: Sequence[RunSummary]) -> Remedy:
+    def fix(self, runs: Sequence[RunSummary]) -> Fix:
         """Return the changes that are proposed for the losses of all these runs together."""
         return merge(risk for run in runs for risk in self._behind(run))
 
-    def mend(self, remedy: Remedy) -> Scenario | None:
-        """Return the cluster with a remedy, in the mode that follows. None if the cluster is too small for it."""
+    def mend(self, fix: Fix) -> Scenario | None:
+        """Return the cluster with a fix, in the mode that follows. None if the cluster is too small for it."""
         try:
-            return mend(self._cluster, remedy)
+            return mend(self._cluster, fix)
         except ScenarioError:
             return None
 
     def answer(
-        self, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary], losses: LossesByMode, folder: Path
+        self,
+        runs: Sequence[RunSummary],
+        tried: Mapping[str, RunSummary],
+        losses: LossesByMode,
+        directory: Path,
     ) -> ConfigAnswer:
-        """Explain the runs of failures. `tried` has the runs of the remedy by name; all are below `folder`."""
+        """Explain the runs of failures. `tried` has the runs of the fix by name; all are below `directory`."""
         runs = [run for run in runs if run.fault in losses.fault_scenarios]
-        remedy = self.remedy(runs)
+        fix = self.fix(runs)
         wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._behind(run))
         explained = [
             self._explain(
-                run, losses.fault_scenarios[str(run.fault)][0], remedy, tried.get(REMEDY + run.name), folder
+                run, losses.fault_scenarios[str(run.fault)][0], fix, tried.get(FIX + run.name), directory
             )
             for run in wrong
         ]
@@ -79,10 +83,10 @@ class Explainer:
             for each in self._risks
             if each.effect not in blamed and (each.fault_scenarios or not each.log)
         )
-        snippet, full_snippet = self._snippets(remedy, runs, tried)
+        snippet, full_snippet = self._snippets(fix, runs, tried)
         return ConfigAnswer(
             mode=self._contract.mode,
-            promise=self._contract.promise,
+            guarantee=self._contract.guarantee,
             failover_by=self._failover_by(),
             explanations=tuple(explained),
             snippet=snippet,
@@ -105,23 +109,23 @@ class Explainer:
         ]
 
     def _snippets(
-        self, remedy: Remedy, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
+        self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
     ) -> tuple[Snippet | None, Snippet | None]:
-        """Return the file of a remedy, and that for all risks. Each says what it does not achieve."""
-        caveats = [text for run in runs if (text := _caveat(run, tried.get(REMEDY + run.name)))]
+        """Return the file of a fix, and that for all risks. Each says what it does not achieve."""
+        caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
         everything, full = merge(self._risks), None
-        if more := describe({path: value for path, value in everything.items() if path not in remedy}):
+        if more := describe({path: value for path, value in everything.items() if path not in fix}):
             full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tried {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
-        return snippet(self._cluster, remedy, _TRIED, caveats) if remedy else None, full
+        return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
 
-    def _describe_change(self, risk: Risk, tried: Remedy) -> str:
+    def _describe_change(self, risk: Risk, tried: Fix) -> str:
         """New values never stand without the file that has their steps, because they can do harm alone."""
-        if not risk.remedy:
+        if not risk.fix:
             return ""
-        stem = _TRIED if risk.remedy.keys() <= tried.keys() else _ALL
-        file = stem + self._system.procedure(risk.remedy).suffix
-        return f"{describe(risk.remedy)} (only by the steps in {file})"
+        stem = _TRIED if risk.fix.keys() <= tried.keys() else _ALL
+        file = stem + self._system.procedure(risk.fix).suffix
+        return f"{describe(risk.fix)} (only by the steps in {file})"
 
     def _blame(self, risk: Risk, change: str, quote: str = "") -> Blame:
         return Blame(
@@ -133,19 +137,19 @@ class Explainer:
         )
 
     def _explain(
-        self, run: RunSummary, what: str, remedy: Remedy, tried: RunSummary | None, folder: Path
+        self, run: RunSummary, what: str, fix: Fix, tried: RunSummary | None, directory: Path
     ) -> Explanation:
-        lines = list(_log_lines(folder / run.folder)) if run.folder else []
+        lines = list(_log_lines(directory / run.directory)) if run.directory else []
         behind, causes = self._behind(run), []
         for risk, hidden in self._with_hidden:
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
             if risk in behind or (quote and not risk.routine):
-                change = self._describe_change(risk, remedy)
+                change = self._describe_change(risk, fix)
                 causes.append(self._blame(risk, change, quote))
                 causes += (
                     self._blame(
                         replace(each, effect=f"This would be the next cause. {each.effect}"),
-                        change if each.remedy else "",
+                        change if each.fix else "",
                     )
                     for each in hidden
                     if run.fault in each.fault_scenarios
@@ -158,13 +162,13 @@ class Explainer:
         return Explanation(
             fault_scenario=str(run.fault),
             what=what,
-            cell=run.name,
+            test_case=run.name,
             lost=run.lost,
             too_few_copies=_lacks_copies(run),
             outcome="; ".join(others) or (_lost(run) if run.lost else overview.headline(run)),
             causes=tuple(causes),
             trial=_trial(run, tried) if tried else "",
-            trial_folder=tried.folder if tried else None,
+            trial_directory=tried.directory if tried else None,
         )
 
     def _failover_by(self) -> str:
@@ -180,7 +184,7 @@ class Explainer:
             text += (
                 f" It takes one of these failures, and Acked judged none: {', '.join(risk.fault_scenarios)}."
             )
-        text += f" Untried remedy: {self._describe_change(risk, self.remedy(runs))}." if risk.remedy else ""
+        text += f" Untried fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
         return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
 
     def _assumed(self) -> Iterator[str]:
@@ -192,10 +196,10 @@ class Explainer:
 
 
 def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
-    """Return the run that repeats a cell with the `scenario` of a remedy. It is no part of the verdict."""
-    name = REMEDY + planned.name
+    """Return the run that repeats a test case with the `scenario` of a fix. It is no part of the verdict."""
+    name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
-    return replace(planned, name=name, cell=name, scenario=scenario, purpose=Purpose.AUXILIARY)
+    return replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
 
 
 def _was_judged(run: RunSummary) -> bool:
@@ -211,20 +215,20 @@ def _lost(run: RunSummary) -> str:
 
 
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
-    """Return a warning if a failure lost writes or copies, unless it then passed with the remedy."""
+    """Return a warning if a failure lost writes or copies, unless it then passed with the fix."""
     if after and after.lost:
-        return f"NOT ENOUGH: {before.fault} still loses writes with the remedy ({_lost(after)})."
+        return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
     if (before.lost or _lacks_copies(before)) and not (
         after and after.lost == 0 and after.verdict is Verdict.PASSED
     ):
-        return f"NO PROOF: {before.fault} may still lose writes. No run with the remedy has passed it."
+        return f"NO PROOF: {before.fault} may still lose writes. No run with the fix has passed it."
     return ""
 
 
 def _trial(before: RunSummary, after: RunSummary) -> str:
-    """Say what a remedy achieved, and what it cost. Only a run that passed shows that it helps."""
+    """Say what a fix achieved, and what it cost. Only a run that passed shows that it helps."""
     if not after.applies and not after.lost:
-        return f"with the remedy, this failure does not apply: {after.skipped}"
+        return f"with the fix, this failure does not apply: {after.skipped}"
     if after.lost is None or (not after.lost and after.verdict is not Verdict.PASSED):
         return (
             f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
@@ -247,50 +251,50 @@ def _log_lines(run: Path) -> Iterator[str]:
 _WIDTH = 100
 
 
-def mend(cluster: Scenario, remedy: Remedy) -> Scenario:
-    """Return the cluster with a remedy, in the mode that follows. Raises ScenarioError if it could not run."""
-    changes = [overrides.of_value("the remedy", f"settings.{path}", value) for path, value in remedy.items()]
+def mend(cluster: Scenario, fix: Fix) -> Scenario:
+    """Return the cluster with a fix, in the mode that follows. Raises ScenarioError if it could not run."""
+    changes = [overrides.of_value("the fix", f"settings.{path}", value) for path, value in fix.items()]
     return scenario_file.change(cluster, changes, mode=False)
 
 
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
-    """Yield each risk with the risks that it hides. Its remedy mends those, too.
+    """Yield each risk with the risks that it hides. Its fix mends those, too.
 
-    A remedy with which the cluster could not run is withheld, such as a synchronous replica for a single node.
+    A fix with which the cluster could not run is withheld, such as a synchronous replica for a single node.
     """
     risks = list(_system(cluster).risks())
     for risk in risks:
         hidden: list[Risk] = []
         try:
-            while remedy := merge((risk, *hidden)):
+            while fix := merge((risk, *hidden)):
                 known = {(each.setting, each.effect) for each in (*risks, *hidden)}
-                left = _system(mend(cluster, remedy)).risks()
+                left = _system(mend(cluster, fix)).risks()
                 if not (new := [each for each in left if (each.setting, each.effect) not in known]):
                     break
                 hidden += new
         except ScenarioError as error:
-            effect = f"{risk.effect} The remedy does not fit this cluster: {error.problems[0].message}."
-            yield replace(risk, effect=effect, remedy={}), []
+            effect = f"{risk.effect} The fix does not fit this cluster: {error.problems[0].message}."
+            yield replace(risk, effect=effect, fix={}), []
         else:
-            yield replace(risk, remedy=remedy), hidden
+            yield replace(risk, fix=fix), hidden
 
 
-def merge(risks: Iterable[Risk]) -> Remedy:
-    """Return the remedies of several risks as one."""
-    return {path: value for risk in risks for path, value in risk.remedy.items()}
+def merge(risks: Iterable[Risk]) -> Fix:
+    """Return the fixes of several risks as one."""
+    return {path: value for risk in risks for path, value in risk.fix.items()}
 
 
-def describe(remedy: Remedy) -> str:
-    """Return a remedy as a list of `name = value`."""
+def describe(fix: Fix) -> str:
+    """Return a fix as a list of `name = value`."""
     return ", ".join(
         f"{path.removeprefix('parameters.')} = {str(value).lower() if isinstance(value, bool) else value}"
-        for path, value in remedy.items()
+        for path, value in fix.items()
     )
 
 
-def snippet(cluster: Scenario, remedy: Remedy, stem: str, caveats: Iterable[str]) -> Snippet:
+def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
     """Return a file in the server's syntax. Its comments have the `caveats`, the steps and their consequences."""
-    procedure = _system(cluster).procedure(remedy)
+    procedure = _system(cluster).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
     comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")
     for number, (sentence, *typed) in enumerate(procedure.steps, 1):

@@ -5,20 +5,20 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from harness.batch.conclusion import measurements
-from harness.history.record.batch_result import CellResult, CellState, LossesByMode, ProbeAnswer
+from harness.history.record.batch_result import LossesByMode, ProbeAnswer, TestCaseResult, TestCaseState
 from harness.history.record.result import Fact
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.steps import Group
-from harness.scenario.scenario import Claim
+from harness.scenario.scenario import PreconditionKind
 from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 
 
-def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> LossesByMode | None:
+def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> LossesByMode | None:
     """Return the answer for each mode, or None if no failure was planned."""
     fault_scenarios = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
     runs = [run for run in planned if run.fault in fault_scenarios]
@@ -30,7 +30,9 @@ def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) ->
         return None
     named = {run.fault for run in runs}
     return LossesByMode(
-        modes={mode: _describe(row, cells, counted=False) for mode, row in rows.items() if named != {PROBE}},
+        modes={
+            mode: _describe(row, test_cases, counted=False) for mode, row in rows.items() if named != {PROBE}
+        },
         fault_scenarios={
             name: (each.what, each.asks) for name, each in fault_scenarios.items() if name in named
         },
@@ -46,47 +48,51 @@ def losses_by_mode(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) ->
     )
 
 
-def count_losses(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> Iterator[str]:
+def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
     """Yield the parts of the headline. A failure counts once, and as passed only if it passed wherever it applies.
 
-    The baseline and the cells that are not `planned` never count as passes, but their troubles are named.
+    The baseline and the test cases that are not `planned` never count as passes, but their troubles are named.
     """
-    by_name = {cell.name: cell for cell in cells}
+    by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
     runs = [run for run in tests if run.fault in of_system(run.scenario.system)]
-    asked = [run for run in runs if by_name[run.cell].state.counts]
+    asked = [run for run in runs if by_name[run.test_case].state.counts]
     if names := {run.fault for run in asked}:
-        passed = names - {run.fault for run in asked if by_name[run.cell].state.verdict is not Verdict.PASSED}
+        passed = names - {
+            run.fault for run in asked if by_name[run.test_case].state.verdict is not Verdict.PASSED
+        }
         mode, *more = {run.scenario.mode for run in asked}
         who = f"each of {len(more) + 1} modes" if more else mode
         share = f"{len(passed)} of {plural(len(names), 'failure')}"
         yield (
-            f"in {share}, {who} kept its promise"
+            f"in {share}, {who} kept its guarantee"
             if passed
             else "no failure passed" + " in all modes" * bool(more)
         )
-    if others := [by_name[run.cell] for run in tests if run not in runs]:
+    if others := [by_name[run.test_case] for run in tests if run not in runs]:
         yield overview.kept(others, "other run" if names else "run")
-    yield from () if tests else [*_probed(cells), "no failure was tried"]
-    yield from overview.troubles(cells, "run")
-    made = {run.cell: example for run in runs if (example := by_name[run.cell].example)}
+    yield from () if tests else [*_probed(test_cases), "no failure was tried"]
+    yield from overview.troubles(test_cases, "run")
+    made = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
     permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
-    if losing := {run.scenario.mode for run in runs if run.cell in permitted}:
+    if losing := {run.scenario.mode for run in runs if run.test_case in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
     if calm := [name for name, run in made.items() if run.lost and run.only_planned_work]:
         yield f"writes were lost although no machine failed: {overview.some(calm)}"
 
 
-def headline(planned: Sequence[VerifyRun], cells: Sequence[CellResult]) -> str:
+def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
     """Return the answer for a configuration in one line. `planned` has its runs of failures."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
     tested = (
-        f"{run.system} {run.version}" for cell in cells if (run := cell.example) and run.fault and run.version
+        f"{run.system} {run.version}"
+        for test_case in test_cases
+        if (run := test_case.example) and run.fault and run.version
     )
     system = next(tested, planned[0].scenario.system)
     if all(each.fault == PROBE for each in planned):
-        return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, cells))}"
-    return f"{system} with {', '.join(files)} {_describe(planned, cells, counted=True)}"
+        return f"{system} with {', '.join(files)}: {'; '.join(count_losses(planned, test_cases))}"
+    return f"{system} with {', '.join(files)} {_describe(planned, test_cases, counted=True)}"
 
 
 def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
@@ -95,11 +101,11 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
     for run in runs:
         if run.measurement:
             title = run.mode + f" on {run.backend} machines" * several + suffix
-            found = ProbeAnswer(title=title, folder=run.folder, measurement=run.measurement)
+            found = ProbeAnswer(title=title, directory=run.directory, measurement=run.measurement)
             alike = (each for each in runs if (each.mode, each.backend) == (run.mode, run.backend))
-            facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.premises)
-            tried = next((fact for fact in facts if fact.that == Claim.TRIED and fact.met), None)
-            if tried and any(each.promised for each in run.measurement.copies[1:]):
+            facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.preconditions)
+            tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
+            if tried and any(each.guaranteed for each in run.measurement.copies[1:]):
                 text = f"With all replicas down, the primary {_alone(tried)}."
                 found = replace(found, without_replicas=text, gave_up_s=tried.gave_up_s)
             yield found
@@ -113,41 +119,43 @@ def _alone(tried: Fact) -> str:
     return f"had not given up waiting after {tried.waited_s:.1f} s"
 
 
-def _probed(cells: Sequence[CellResult]) -> Iterator[str]:
-    found = measurements(cells)
+def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
+    found = measurements(test_cases)
     measured = [copy.measured is not None for each in found for copy in each.copies]
     if any(each.broken for each in found):
-        yield "an acknowledgement waits for less than is promised"
+        yield "an acknowledgement waits for less than is guaranteed"
     elif any(measured):
-        yield "the probe refuted no promise" + ("" if all(measured) else ", but did not measure every copy")
+        yield "the probe refuted no guarantee" + ("" if all(measured) else ", but did not measure every copy")
     elif found:
         yield "the probe measured nothing"
 
 
-def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, counted: bool) -> str:
+def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult], *, counted: bool) -> str:
     """Name the failures by what they did. If they are only `counted`, each counts once, for the worst it did.
 
-    A failure is harmless only if all its cells passed, and lost writes were looked for.
+    A failure is harmless only if all its test cases passed, and lost writes were looked for.
     """
-    by_name = {cell.name: cell for cell in cells}
+    by_name = {test_case.name: test_case for test_case in test_cases}
     void = [
-        each for each in planned if (run := by_name[each.cell].example) and not run.applies and not run.lost
+        each
+        for each in planned
+        if (run := by_name[each.test_case].example) and not run.applies and not run.lost
     ]
     planned = [each for each in planned if each not in void]
-    losing, broken, unjudged = {}, [], []
-    for name, cell in ((str(each.fault), by_name[each.cell]) for each in planned):
-        run = cell.example
+    losing, broken, unchecked = {}, [], []
+    for name, test_case in ((str(each.fault), by_name[each.test_case]) for each in planned):
+        run = test_case.example
         if run and run.lost:
             losing[name] = (
                 f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_planned_work})"
             )
-        if cell.state is CellState.FAILING:
+        if test_case.state is TestCaseState.FAILING:
             if not run or not run.lost or _breaks_more(run):
                 broken.append(name)
-        elif not run or run.lost is None or cell.state.verdict is not Verdict.PASSED:
-            unjudged.append(name)
+        elif not run or run.lost is None or test_case.state.verdict is not Verdict.PASSED:
+            unchecked.append(name)
     names, told = {each.fault for each in planned}, set(losing)
-    harmless = names - {*losing, *broken, *unjudged}
+    harmless = names - {*losing, *broken, *unchecked}
     if losing:
         share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | told), 'failure')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
@@ -155,7 +163,10 @@ def _describe(planned: Sequence[VerifyRun], cells: Sequence[CellResult], *, coun
         text = f"loses no acknowledged write in {plural(count, 'failure')}"
     else:
         text = "loses no acknowledged write without a failure" if harmless else "passed no failure"
-    for words, found in (("it breaks another promise in", broken), ("Acked could not judge", unjudged)):
+    for words, found in (
+        ("it breaks another guarantee in", broken),
+        ("Acked could not judge", unchecked),
+    ):
         if which := len(set(found) - told) if counted else ", ".join(found):
             text += f"; {words} {which}"
         told.update(found)

@@ -49,7 +49,7 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
 class Verification(ListedRuns[VerifyRun]):
     """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError.
 
-    If the changes have a configuration, the failures that lose writes then run again with its remedy.
+    If the changes have a configuration, the failures that lose writes then run again with its fix.
     """
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
@@ -61,11 +61,15 @@ class Verification(ListedRuns[VerifyRun]):
         self._refusals: list[ScenarioError] = []
         self._not_applicable: dict[str, str] = {}
         self._notes: dict[str, None] = {}
-        cells = [cell for mode in plan.modes or Mode if columns for cell in self._row(mode, columns)]
-        modes = tuple(dict.fromkeys(cell.scenario.mode for cell in cells if not cell.skipped))
-        cells = [*map(self._changed, _own(plan)), *cells, *map(self._changed, _examples(plan))]
-        self._tests = [_on(backend, cell, plan) for cell in cells for backend in plan.backends]
-        measurements = comparison.cells(replace(plan, modes=modes)) if modes else ()
+        test_cases = [
+            test_case for mode in plan.modes or Mode if columns for test_case in self._row(mode, columns)
+        ]
+        modes = tuple(
+            dict.fromkeys(test_case.scenario.mode for test_case in test_cases if not test_case.skipped)
+        )
+        test_cases = [*map(self._changed, _own(plan)), *test_cases, *map(self._changed, _examples(plan))]
+        self._tests = [_on(backend, test_case, plan) for test_case in test_cases for backend in plan.backends]
+        measurements = comparison.plan_test_cases(replace(plan, modes=modes)) if modes else ()
         runs = [*self._tests, *map(self._changed, measurements)]
         lacking = any(column.name in self._not_applicable for column in columns)
         if self._refusals and not lacking and all(run.skipped for run in runs):
@@ -77,7 +81,7 @@ class Verification(ListedRuns[VerifyRun]):
         super().__init__(runs)
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
-        """Return a run of the plan. When all of those have ended, return one that tries the remedy."""
+        """Return a run of the plan. When all of those have ended, return one that tries the fix."""
         if self._explainer and not self._trials and len(self._ended) == len(self.runs):
             self._trials = ListedRuns(self._plan_trials(self._explainer))
         return self._trials.next(left_s, busy) if self._trials else super().next(left_s, busy)
@@ -90,35 +94,35 @@ class Verification(ListedRuns[VerifyRun]):
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
         batch = known_bad.heed(
-            batch, {each.cell: (each.fault, each.scenario.backend) for each in self._tests}
+            batch, {each.test_case: (each.fault, each.scenario.backend) for each in self._tests}
         )
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
         only_probes = all(each.fault == PROBE for each in self.runs)
-        without = {} if only_probes or _premises_suffice(plan) else _without_failover(done, self.runs)
+        without = {} if only_probes or _preconditions_suffice(plan) else _without_failover(done, self.runs)
         trials = [
-            run for name, run in self._ended.items() if name.startswith(explanation.REMEDY) and self._trials
+            run for name, run in self._ended.items() if name.startswith(explanation.FIX) and self._trials
         ]
         lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
         result = super().conclude(batch)
         is_gap = plan.expect_no_loss and plan.nodes > 1
         named = {
-            each.cell: each.fault
+            each.test_case: each.fault
             for each in self._tests
             if each.fault in fault_scenarios.of_system(plan.system)
         }
-        if gaps := (*conclusion.nothing_asked(named, result.cells), *(lines if is_gap else ())):
-            result = conclusion.conclude_batch(batch, result.cells, gaps=gaps)
+        if gaps := (*conclusion.nothing_asked(named, result.test_cases), *(lines if is_gap else ())):
+            result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
         result = replace(
             result,
-            headline="; ".join((*count_losses(self._tests, result.cells), *result.gaps[:1])),
+            headline="; ".join((*count_losses(self._tests, result.test_cases), *result.gaps[:1])),
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
-            probes=(*probes([run for _, run in done]), *probes(trials, " with the remedy")),
+            probes=(*probes([run for _, run in done]), *probes(trials, " with the fix")),
             comparison=None
             if only_probes
-            else comparison.of(list(_recorded(done, batch.folder)), plan.backends[0]),
-            answer=losses_by_mode(self.runs, result.cells),
+            else comparison.of(list(_recorded(done, batch.directory)), plan.backends[0]),
+            answer=losses_by_mode(self.runs, result.test_cases),
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
                 Section("What Acked chose", tuple(self._notes)),
@@ -134,8 +138,8 @@ class Verification(ListedRuns[VerifyRun]):
             rest = gaps if len(asked) == len(self.runs) else (result.headline,)
             result = replace(
                 result,
-                headline="; ".join((headline(asked, result.cells), *rest)),
-                configuration=self._explainer.answer(runs, self._ended, losses, batch.folder),
+                headline="; ".join((headline(asked, result.test_cases), *rest)),
+                configuration=self._explainer.answer(runs, self._ended, losses, batch.directory),
             )
         if all(map(assembly.is_simulator, plan.backends)):
             result = replace(result, headline=f"{result.headline}; {_SIMULATED}")
@@ -148,16 +152,18 @@ class Verification(ListedRuns[VerifyRun]):
         )
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
-        cells = [each for each in self.runs if explainer.remedy([self._ended[each.name]])]
-        if cells and (mended := explainer.mend(explainer.remedy([self._ended[each.name] for each in cells]))):
-            for cell in (each for each in self.runs if each in cells or each.fault == PROBE):
-                # A remedy may remove a timeout. A shorter failure would then pass even without the remedy.
-                column, before_s = MatrixColumn(str(cell.fault)), timeouts.longest_s(cell.scenario)
+        test_cases = [each for each in self.runs if explainer.fix([self._ended[each.name]])]
+        if test_cases and (
+            mended := explainer.mend(explainer.fix([self._ended[each.name] for each in test_cases]))
+        ):
+            for test_case in (each for each in self.runs if each in test_cases or each.fault == PROBE):
+                # A fix may remove a timeout. A shorter failure would then pass even without the fix.
+                column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
-                yield explanation.plan_trial(cell, scenario)
+                yield explanation.plan_trial(test_case, scenario)
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
-        """Yield the cells of a mode. A mode that the system lacks has none, unless the user has named it."""
+        """Yield the test cases of a mode. A mode that the system lacks has none, unless the user has named it."""
         plan = self._plan
         blank = Scenario(
             name=mode,
@@ -169,23 +175,23 @@ class Verification(ListedRuns[VerifyRun]):
             operation_timeout_s=plan.operation_timeout_s,
             rate=plan.rate,
         )
-        row = self._changed(VerifyRun(name=mode, cell=mode, scenario=blank))
+        row = self._changed(VerifyRun(name=mode, test_case=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
             self._not_applicable[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
             return
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
         for column in columns:
-            cell = replace(row, name=f"{mode}-{column.title}", fault=column.name, variant=column.label)
+            test_case = replace(row, name=f"{mode}-{column.title}", fault=column.name, variant=column.label)
             if row.skipped:
-                yield cell
+                yield test_case
             elif why := matrix.lacks(row.scenario, column):
                 self._not_applicable[column.name] = why
             else:
                 # A single fault has a fixed length, so it would not outlast longer timeouts.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
-                yield replace(cell, scenario=scenario, known_bad_for=matrix.guarded(scenario, column))
+                yield replace(test_case, scenario=scenario, known_bad_for=matrix.guarded(scenario, column))
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
 
     def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
@@ -233,7 +239,7 @@ def _own(plan: Plan) -> Iterator[VerifyRun]:
         if scenario.name in seen:
             raise UsageError(f"two scenarios are called {scenario.name}: give one another name")
         seen.add(scenario.name)
-        yield VerifyRun(name=scenario.name, cell=scenario.name, scenario=scenario)
+        yield VerifyRun(name=scenario.name, test_case=scenario.name, scenario=scenario)
 
 
 def _examples(plan: Plan) -> Iterator[VerifyRun]:
@@ -242,24 +248,24 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
     if not plan.examples and not (plan.full and plan.by_default and own):
         return
     examples = [
-        scenario_file.parse(text, f"textbook/{name}") for name, text in matrix.textbook_texts(plan.system)
+        scenario_file.parse(text, f"examples/{name}") for name, text in matrix.example_texts(plan.system)
     ]
     matrix.refuse_unknown("scenario", plan.examples, tuple(example.name for example in examples))
     for example in examples:
         if example.name in plan.examples if plan.examples else not plan.modes or example.mode in plan.modes:
             scenario = replace(example, seed=matrix.seed_of(plan.seed, example.name), system=plan.system)
-            yield VerifyRun(name=example.name, cell=example.name, scenario=scenario)
+            yield VerifyRun(name=example.name, test_case=example.name, scenario=scenario)
 
 
-def _on(backend: str, cell: VerifyRun, plan: Plan) -> VerifyRun:
-    """Return the cell for one backend, with the expectation that the plan asks for."""
-    name = cell.name if len(plan.backends) == 1 else f"{cell.name}-{backend}"
-    expect = {"loss": "none"} if plan.expect_no_loss else cell.scenario.expect
-    scenario = replace(cell.scenario, name=name, backend=backend, expect=expect)
-    return replace(cell, name=name, cell=name, title=cell.name, scenario=scenario)
+def _on(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
+    """Return the test case for one backend, with the expectation that the plan asks for."""
+    name = test_case.name if len(plan.backends) == 1 else f"{test_case.name}-{backend}"
+    expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
+    scenario = replace(test_case.scenario, name=name, backend=backend, expect=expect)
+    return replace(test_case, name=name, test_case=name, title=test_case.name, scenario=scenario)
 
 
-def _premises_suffice(plan: Plan) -> bool:
+def _preconditions_suffice(plan: Plan) -> bool:
     """Return whether the plan names failures, and each of them asks its question without a failover."""
     known = fault_scenarios.of_system(plan.system)
     named = [known[name] for name in plan.fault_scenarios if name not in fault_scenarios.WITHOUT_FAULTS]
@@ -288,18 +294,18 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
     if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
-        return "no cell that loses the primary was judged"
+        return "no test case that loses the primary was judged"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))
     return lacking or f"no fault caused one: add --scenario {losing[0]}"
 
 
 def _recorded(
-    done: Sequence[tuple[VerifyRun, RunSummary]], folder: Path
+    done: Sequence[tuple[VerifyRun, RunSummary]], directory: Path
 ) -> Iterator[tuple[VerifyRun, RunResult]]:
     """Yield the whole result of each run. Without its file, a run that did not pass still says so."""
     for planned, run in done:
         try:
-            result = json_lines.read_record(folder / (run.folder or run.name) / RESULTS_FILE, RunResult)
+            result = json_lines.read_record(directory / (run.directory or run.name) / RESULTS_FILE, RunResult)
         except DamagedError:
             result = RunResult(
                 name=run.name, verdict=run.verdict, mode=run.mode, seed=run.seed, skipped=run.skipped

@@ -20,9 +20,11 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Add the run's position in the matrix to its journal entry."""
-        run = replace(entry.summary, title=self.title or self.cell, fault=self.fault, variant=self.variant)
+        run = replace(
+            entry.summary, title=self.title or self.test_case, fault=self.fault, variant=self.variant
+        )
         return replace(entry, guards=self.known_bad_for, summary=run)
 
     def announce(self) -> str:
         """Announce a run that tests a fix, because it gets no line when it ends."""
-        return f"trying the remedy in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""
+        return f"trying the fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""

@@ -24,10 +24,10 @@ _END_S = 30.0
 READ_BYTES = 1 << 18
 
 
-def attach(folder: Path, code: str, ssh_connection: str) -> None:
-    """Relay until either side closes. `code` is the folder with the agent's code."""
-    os.chdir(folder)
-    with _connect(folder, code) as agent:
+def attach(directory: Path, code: str, ssh_connection: str) -> None:
+    """Relay until either side closes. `code` is the directory with the agent's code."""
+    os.chdir(directory)
+    with _connect(directory, code) as agent:
         lock = os.open(LOCK, os.O_RDWR | os.O_CLOEXEC)
         agent.sendall(json.dumps(management_paths(ssh_connection)).encode() + b"\n")
         if _relay(agent):
@@ -41,7 +41,7 @@ def management_paths(ssh_connection: str) -> list[tuple[str, int]]:
     return [(fields[0].partition("%")[0], int(fields[3]))] if len(fields) == 4 else []
 
 
-def _connect(folder: Path, code: str) -> socket.socket:
+def _connect(directory: Path, code: str) -> socket.socket:
     end = time.monotonic() + _START_S
     started: subprocess.Popen[bytes] | None = None
     while True:
@@ -55,17 +55,17 @@ def _connect(folder: Path, code: str) -> socket.socket:
         if not Path(code).exists():
             raise SystemExit("the previous agent has just exited and removed its code: try again")
         if started is None or started.poll() is not None:  # the previous agent may still hold the lock
-            started = _start(folder, code)
+            started = _start(directory, code)
         if time.monotonic() > end:
-            raise SystemExit(f"the agent did not start: see {folder / LOG}")
+            raise SystemExit(f"the agent did not start: see {directory / LOG}")
         time.sleep(0.01)
 
 
-def _start(folder: Path, code: str) -> subprocess.Popen[bytes]:
+def _start(directory: Path, code: str) -> subprocess.Popen[bytes]:
     """Start the agent in a new session, so that it outlives the connection."""
     with Path(LOG).open("ab") as log:
         return subprocess.Popen(
-            interpreter.command(code, "serve", str(folder), imports=Imports.NOTHING),
+            interpreter.command(code, "serve", str(directory), imports=Imports.NOTHING),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

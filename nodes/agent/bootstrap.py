@@ -4,7 +4,7 @@ This source is passed to `python3 -c`, so it must be short. Python 3.6 must be a
 version as too old. Input is read unbuffered, because the rest is for the agent. Each line of output starts with
 MARK, because a login shell may print too.
 
-The arguments are the folder (empty: the default), the name of the code, and SSH_CONNECTION. The script sends
+The arguments are the directory (empty: the default), the name of the code, and SSH_CONNECTION. The script sends
 `{"cached": bool}`, reads a line with a size and a zip file of that size (0 if cached), and sends `{"ready":
 true}`. It may send `{"error": reason}` in place of either message.
 """
@@ -46,8 +46,8 @@ def read(limit: int) -> bytes:
     return data
 
 
-def main(directory: str, code: str, ssh_connection: str) -> None:
-    """Create the folder, unpack the code, and execute `attach`."""
+def main(requested: str, code: str, ssh_connection: str) -> None:
+    """Create the directory, unpack the code, and execute `attach`."""
     python = "{}.{}".format(*sys.version_info[:2])
     if sys.version_info < (3, 11):  # noqa: UP036 - this runs on any Python
         send(
@@ -55,20 +55,22 @@ def main(directory: str, code: str, ssh_connection: str) -> None:
         )
         return
     usual = Path("/var/lib/acked") if os.geteuid() == 0 else Path.home() / ".acked"
-    folder = Path(directory) if directory else usual
-    home = folder / f"agent-{code}-{boot_id()}"
+    directory = Path(requested) if requested else usual
+    home = directory / f"agent-{code}-{boot_id()}"
     fresh = home.with_name(f"{home.name}.{os.getpid()}")
     try:
-        unsafe = changeable(folder)
+        unsafe = changeable(directory)
         if unsafe:
             send(error=f"others can change {unsafe}: name a `directory` that only you can change")
             return
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if not (folder / OWNER_MARKER).exists():
-            if any(folder.iterdir()):
-                send(error=f"{folder} has something in it that Acked did not make: name another `directory`")
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not (directory / OWNER_MARKER).exists():
+            if any(directory.iterdir()):
+                send(
+                    error=f"{directory} has something in it that Acked did not make: name another `directory`"
+                )
                 return
-            (folder / OWNER_MARKER).touch()
+            (directory / OWNER_MARKER).touch()
         send(cached=home.is_dir())
         data = receive()
         if data:
@@ -81,19 +83,19 @@ def main(directory: str, code: str, ssh_connection: str) -> None:
                     raise
                 shutil.rmtree(str(fresh))  # another connection has just unpacked the same code
     except EOFError:
-        undo(folder, fresh)
+        undo(directory, fresh)
         return
     except OSError as error:
-        undo(folder, fresh)  # before the message, because the harness then disconnects
-        send(error=f"{error.filename or folder} can't be written: {error.strerror}")
+        undo(directory, fresh)  # before the message, because the harness then disconnects
+        send(error=f"{error.filename or directory} can't be written: {error.strerror}")
         return
     try:
         send(ready=True)
     except BrokenPipeError:  # no agent will start that could remove the code
-        undo(folder, home if data else fresh)
+        undo(directory, home if data else fresh)
         return
     options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # the agent starts as this script did
-    arguments = [*options, str(home), "attach", str(folder), ssh_connection]
+    arguments = [*options, str(home), "attach", str(directory), ssh_connection]
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - no shell is wanted
 
 
@@ -102,23 +104,23 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 
-def changeable(folder: Path) -> "Path | None":
-    """Return the folder or ancestor that another user could change or replace, if there is one."""
-    folder = folder.resolve()
-    for path in filter(Path.exists, (folder, *folder.parents)):
+def changeable(directory: Path) -> "Path | None":
+    """Return the directory or ancestor that another user could change or replace, if there is one."""
+    directory = directory.resolve()
+    for path in filter(Path.exists, (directory, *directory.parents)):
         found = path.stat()
-        owners = {os.geteuid()} if path == folder else {os.geteuid(), 0}
-        sticky = path != folder and found.st_mode & stat.S_ISVTX
+        owners = {os.geteuid()} if path == directory else {os.geteuid(), 0}
+        sticky = path != directory and found.st_mode & stat.S_ISVTX
         if found.st_uid not in owners or (found.st_mode & 0o022 and not sticky):
             return path
     return None
 
 
-def undo(folder: Path, fresh: Path) -> None:
+def undo(directory: Path, fresh: Path) -> None:
     """Remove the files of a failed start."""
     shutil.rmtree(str(fresh), ignore_errors=True)
-    if folder.is_dir() and [path.name for path in folder.iterdir()] == [OWNER_MARKER]:
-        shutil.rmtree(str(folder), ignore_errors=True)
+    if directory.is_dir() and [path.name for path in directory.iterdir()] == [OWNER_MARKER]:
+        shutil.rmtree(str(directory), ignore_errors=True)
 
 
 if __name__ == "__main__":

@@ -27,29 +27,29 @@ _SETTLE_S = 5.0
 """How long killed processes may take to release their resources."""
 
 
-def heal(folder: Path) -> None:
-    """Clean the host. If that succeeds, also remove the agent's folder."""
-    if clean(folder):
+def heal(directory: Path) -> None:
+    """Clean the host. If that succeeds, also remove the agent's directory."""
+    if clean(directory):
         return
     # The code goes first: `attach` then sees that it can't start another agent here.
-    for path in filter(Path.is_dir, folder.iterdir()):
+    for path in filter(Path.is_dir, directory.iterdir()):
         shutil.rmtree(path, ignore_errors=True)
-    while not any(map(Path.is_dir, folder.iterdir())):
-        for path in folder.iterdir():
+    while not any(map(Path.is_dir, directory.iterdir())):
+        for path in directory.iterdir():
             path.unlink()
         try:
-            folder.rmdir()
+            directory.rmdir()
             return
         except OSError as error:
             if error.errno != errno.ENOTEMPTY:
                 break
-    (folder / OWNER_MARKER).touch()  # another harness has arrived, or the parent folder is not writable
+    (directory / OWNER_MARKER).touch()  # another harness has arrived, or the parent directory is not writable
 
 
-def clean(folder: Path) -> tuple[str, ...]:
-    """Heal all faults and remove all but the agent's folder and code. Return a line for each thing that stays."""
+def clean(directory: Path) -> tuple[str, ...]:
+    """Heal all faults and remove all but the agent's directory and code. Return a line for each thing that stays."""
     deadline = time.monotonic() + _SETTLE_S
-    while (problems := tuple(_clean_once(folder))) and time.monotonic() < deadline:
+    while (problems := tuple(_clean_once(directory))) and time.monotonic() < deadline:
         time.sleep(0.05)
     for problem in problems:
         log(problem)
@@ -62,20 +62,20 @@ def log(text: str) -> None:
         os.write(sys.stderr.fileno(), f"{text}\n".encode())
 
 
-def _clean_once(folder: Path) -> Iterator[str]:
+def _clean_once(directory: Path) -> Iterator[str]:
     """Run every undo step and then every check, and yield the problems."""
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]
-        steps += [firewall.clear, lambda: remove(folder), netem.clear, lambda: clock.restore(folder)]
+        steps += [firewall.clear, lambda: remove(directory), netem.clear, lambda: clock.restore(directory)]
         steps += [
             mapped_disk.clear,
             Path(files.MOUNT_POINT).rmdir,
             Path(files.SOFTWARE_POINT).rmdir,
         ]
-    steps += [lambda: _remove_files(folder), lambda: _check_folder(folder)]
+    steps += [lambda: _remove_files(directory), lambda: _check_directory(directory)]
     if os.geteuid() == 0:
-        steps += [_check_kernel, lambda: _check_images(folder)]
+        steps += [_check_kernel, lambda: _check_images(directory)]
     for step in steps:
         try:
             yield from step() or ()
@@ -85,11 +85,11 @@ def _clean_once(folder: Path) -> Iterator[str]:
             yield str(error)
 
 
-def _remove_files(folder: Path) -> None:
-    for path in folder.glob("upload-*"):
+def _remove_files(directory: Path) -> None:
+    for path in directory.glob("upload-*"):
         path.unlink(missing_ok=True)
     for name in ("machine", "software", "trial"):
-        shutil.rmtree(folder / name, ignore_errors=True)
+        shutil.rmtree(directory / name, ignore_errors=True)
 
 
 def _check_kernel() -> Iterator[str]:
@@ -99,22 +99,22 @@ def _check_kernel() -> Iterator[str]:
     yield from (f"{device} still redirects packets" for device in netem.leftovers())
 
 
-def _check_images(folder: Path) -> Iterator[str]:
-    """Find loop devices with a file below `folder`. Another container may have the same path on another device."""
-    home = folder.stat().st_dev
+def _check_images(directory: Path) -> Iterator[str]:
+    """Find loop devices with a file below `directory`. Another container may have the same path on another device."""
+    home = directory.stat().st_dev
     listed = call("losetup", "--list", "--json", "--output", "NAME,BACK-MAJ:MIN,BACK-FILE")
     for device in json.loads(listed or "{}").get("loopdevices", ()):
         own = (device["back-maj:min"] or "").strip() == f"{os.major(home)}:{os.minor(home)}"
-        if own and (device["back-file"] or "").startswith(f"{folder}/"):
+        if own and (device["back-file"] or "").startswith(f"{directory}/"):
             yield f"{device['name']} still has {device['back-file']}"
 
 
-def _check_folder(folder: Path) -> Iterator[str]:
-    machine = folder / "machine"
-    if (folder / clock.SAVED).exists():
+def _check_directory(directory: Path) -> Iterator[str]:
+    machine = directory / "machine"
+    if (directory / clock.SAVED).exists():
         yield "its clock has not been restored"
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        if (mount_point := line.split()[1]).startswith(f"{folder}/"):
+        if (mount_point := line.split()[1]).startswith(f"{directory}/"):
             yield f"{mount_point} is still mounted"
     for process in filter(lambda path: path.name.isdecimal(), Path("/proc").iterdir()):
         with suppress(OSError):  # the process has exited
@@ -125,13 +125,13 @@ def _check_folder(folder: Path) -> Iterator[str]:
 
 
 _NFT_ROOT = Path("/sys/fs/cgroup")
-"""nft resolves the names of control groups against this folder."""
+"""nft resolves the names of control groups against this directory."""
 _END_S = 10.0
 
 
-def join(folder: Path) -> str | None:
-    """Move this process into the group of the agent's folder. Return the group's name for nft, or None."""
-    group = _group(folder)
+def join(directory: Path) -> str | None:
+    """Move this process into the group of the agent's directory. Return the group's name for nft, or None."""
+    group = _group(directory)
     if group is None:
         return None
     try:
@@ -142,9 +142,9 @@ def join(folder: Path) -> str | None:
     return str(group.relative_to(_NFT_ROOT))
 
 
-def remove(folder: Path) -> None:
-    """Kill all processes in the group of the agent's folder, and remove the group; raises OSError."""
-    group = _group(folder)
+def remove(directory: Path) -> None:
+    """Kill all processes in the group of the agent's directory, and remove the group; raises OSError."""
+    group = _group(directory)
     if group is None or not group.exists():
         return
     if (group / "cgroup.kill").exists():  # since Linux 5.14
@@ -160,11 +160,11 @@ def remove(folder: Path) -> None:
             time.sleep(0.01)
 
 
-def _group(folder: Path) -> Path | None:
-    """Return the group's path. The name comes from the folder's inode, because agents may share a kernel."""
+def _group(directory: Path) -> Path | None:
+    """Return the group's path. The name comes from the directory's inode, because agents may share a kernel."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):
-            found = folder.stat()
+            found = directory.stat()
             return Path(place, f"acked-{found.st_dev:x}-{found.st_ino:x}")
     return None

@@ -37,7 +37,7 @@ from nodes.agent.linux import files, kernel, probe
 from nodes.agent.linux.disk import DataDisk, DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.processes import Emit
 from nodes.agent.linux.programs import feed
-from nodes.agent.service import MachineService, missing_abilities
+from nodes.agent.service import MachineService, missing_capabilities
 
 _ANSWER_S = 5.0  # an emulated or busy host is slow
 
@@ -237,7 +237,7 @@ class MachineSpec(TypedDict):
 
 
 class MachineFacts(TypedDict):
-    """The folders of a new machine, the abilities that it lacks, and why strangers can connect (or empty)."""
+    """The directories of a new machine, the capabilities that it lacks, and why strangers can connect (or empty)."""
 
     directory: str
     software: str
@@ -246,7 +246,7 @@ class MachineFacts(TypedDict):
 
 
 class HostService:
-    """Everything that the harness can call on a remote host. All files go below the agent's `folder`.
+    """Everything that the harness can call on a remote host. All files go below the agent's `directory`.
 
     `machine`, `ports` and `injectors` exist after `create`.
     """
@@ -255,11 +255,11 @@ class HostService:
     ports: PortWatch
     injectors: Injectors
 
-    def __init__(self, folder: Path, emit: Emit) -> None:
+    def __init__(self, directory: Path, emit: Emit) -> None:
         self.firewall = Firewall()
-        self._folder = folder
+        self._directory = directory
         self._emit = emit
-        self._cgroup = cleanup.join(folder) if os.geteuid() == 0 else None
+        self._cgroup = cleanup.join(directory) if os.geteuid() == 0 else None
         self._listener: asyncio.Server | None = None
         self._watching: asyncio.Task[None] | None = None
         self._boot_id = clock.boot_id()
@@ -294,7 +294,7 @@ class HostService:
         if firewall.why_down:
             missing["Switch"] = firewall.why_down
             missing.setdefault("PowerControl", firewall.why_down)
-        software = self._folder / "software"
+        software = self._directory / "software"
         software.mkdir(parents=True, exist_ok=True)
         self.machine = MachineService(
             spec["name"],
@@ -304,7 +304,7 @@ class HostService:
             namespaces=() if os.geteuid() == 0 else ("--user", "--map-root-user"),
             mounts=[files.mount_script(software, files.SOFTWARE_POINT)],
         )
-        self.injectors = Injectors(self.machine, self._folder, firewall.management)
+        self.injectors = Injectors(self.machine, self._directory, firewall.management)
         self.ports = PortWatch(
             f"{spec['name']} ({spec['address']})", spec["ports"], self.machine.hardware.pids
         )
@@ -341,8 +341,8 @@ class HostService:
         This also flushes the software that the system has unpacked. The machine's disk is another file system and
         is not flushed. The processes stop last, or the cut would take their reports of writes that they answered.
         """
-        (self._folder / OUTAGE_MARKER).touch()
-        with kernel.opened(self._folder) as fd:
+        (self._directory / OUTAGE_MARKER).touch()
+        with kernel.opened(self._directory) as fd:
             await asyncio.to_thread(kernel.flush_file_system, fd)
         await self.machine.processes.freeze()
 
@@ -360,17 +360,17 @@ class HostService:
             await self.firewall.down()
 
     def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:
-        folder = self._folder / "machine"
+        directory = self._directory / "machine"
         if device and os.geteuid() == 0:
-            return MappedDisk(folder, device, size_mb), missing_abilities(None)
+            return MappedDisk(directory, device, size_mb), missing_capabilities(None)
         # Checked now, because running out of space later would look like a disk fault.
-        if (free_bytes := shutil.disk_usage(self._folder).free) < size_mb << 20:
+        if (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
             raise NodeError(
-                f"{self._folder} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
+                f"{self._directory} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
                 "free some, or name another `directory`"
             )
-        why = why_no_ext4(self._folder)
-        return DirectoryDisk(folder) if why else Ext4Disk(folder, size_mb), missing_abilities(why)
+        why = why_no_ext4(self._directory)
+        return DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb), missing_capabilities(why)
 
     async def _listen(self, port: int) -> None:
         try:
@@ -381,7 +381,7 @@ class HostService:
     def _upload_path(self, name: str) -> Path:
         if not name.isalnum():
             raise NodeError(f"{name!r} is not a valid name for an upload")
-        return self._folder / f"upload-{name}"
+        return self._directory / f"upload-{name}"
 
 
 def limit_output(emit: Emit, limit_mb: int) -> Emit:

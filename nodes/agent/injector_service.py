@@ -20,19 +20,19 @@ Ts = TypeVarTuple("Ts")
 class Injectors:
     """Runs injectors in a thread, one at a time. Raises NodeError.
 
-    `folder` is the agent's folder. Packet faults never affect the connections in `management`.
+    `directory` is the agent's directory. Packet faults never affect the connections in `management`.
     """
 
     def __init__(
-        self, machine: MachineService, folder: Path, management: Collection[tuple[str, int]]
+        self, machine: MachineService, directory: Path, management: Collection[tuple[str, int]]
     ) -> None:
         self._machine = machine
-        self._folder = folder
+        self._directory = directory
         self._management = management
         self._interfaces: Collection[str] = ()
 
     async def prepare(self, address: str, everyone: Collection[str]) -> dict[str, str]:
-        """Find the interfaces that lead to the cluster; return the abilities that this host lacks, and why."""
+        """Find the interfaces that lead to the cluster; return the capabilities that this host lacks, and why."""
         if os.geteuid() != 0:
             return {
                 "TrafficShaper": "an ordinary user can't shape traffic: log in as root, or allow sudo",
@@ -45,7 +45,7 @@ class Injectors:
             "Clocks": clock.why_not(),
             "WriteCache": None if logs_writes else "its kernel has no dm-log-writes",
         }
-        return {ability: why for ability, why in reasons.items() if why}
+        return {capability: why for capability, why in reasons.items() if why}
 
     async def shape(self, links: Sequence[ShapedLink]) -> None:
         """Shape exactly these links from now on."""
@@ -61,11 +61,11 @@ class Injectors:
 
     async def jump_clock(self, by_ns: int) -> None:
         """Move the wall clock."""
-        await self._run(clock.jump, self._folder, by_ns)
+        await self._run(clock.jump, self._directory, by_ns)
 
     async def drift_clocks(self, ppm: int) -> None:
         """Set the total drift of the clocks."""
-        await self._run(clock.drift, self._folder, ppm)
+        await self._run(clock.drift, self._directory, ppm)
 
     async def break_disk(self, key: str, fault: str, amount: int) -> None:
         """Start a disk fault."""
@@ -99,7 +99,7 @@ class Injectors:
         """Undo all faults. The machine must be off. Blocks."""
         if os.geteuid() == 0:
             netem.clear()
-            clock.restore(self._folder)
+            clock.restore(self._directory)
         if isinstance(self._machine.disk, MappedDisk):
             self._machine.disk.remove()
 

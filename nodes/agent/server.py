@@ -1,6 +1,6 @@
 """The agent's process on a remote host. It lives for one run, whatever happens to the connections.
 
-The agent listens on a Unix socket in its folder, and `attach` connects the harness to that socket. The agent
+The agent listens on a Unix socket in its directory, and `attach` connects the harness to that socket. The agent
 serves one harness, which it knows by a token. If that harness stays away too long, the agent heals the host and
 exits. If the agent is killed, its parent heals the host. If both are killed, a second watchdog does.
 
@@ -36,11 +36,11 @@ _FIRST_CONNECTION_S = 60.0
 class AgentServer:
     """Serves one run. `leftovers` is the result of cleaning the host at the start, or None if that was skipped."""
 
-    def __init__(self, folder: Path, leftovers: tuple[str, ...] | None) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, leftovers: tuple[str, ...] | None) -> None:
+        self._directory = directory
         self._leftovers = leftovers
         self._stream = ReliableStream()
-        self._service = HostService(folder, self._post)
+        self._service = HostService(directory, self._post)
         self._instance = secrets.token_hex(8)
         self._token: str | None = None
         self._writer: asyncio.StreamWriter | None = None
@@ -127,7 +127,7 @@ class AgentServer:
         except AckedError as error:
             failure = error
         except OSError as error:
-            failure = NodeError(f"{error.filename or self._folder}: {error.strerror or error}")
+            failure = NodeError(f"{error.filename or self._directory}: {error.strerror or error}")
         except FrameError as error:
             failure = NodeError(f"the result of {request['call']} can't be sent: {error}")
         except Exception as error:
@@ -148,21 +148,21 @@ class AgentServer:
         self._over.set()
 
 
-def serve(code: str, folder: Path) -> None:
-    """Run the agent of `folder` in a child process and watch over it. Returns at once if an agent runs already."""
-    os.chdir(folder)  # the path of a socket must be short
+def serve(code: str, directory: Path) -> None:
+    """Run the agent of `directory` in a child process and watch over it. Returns at once if an agent runs already."""
+    os.chdir(directory)  # the path of a socket must be short
     lock = os.open(LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return
     leftovers = None
-    if (folder / OUTAGE_MARKER).exists():
-        (folder / OUTAGE_MARKER).unlink()
-        clock.restore(folder)  # all other faults ended with the power
+    if (directory / OUTAGE_MARKER).exists():
+        (directory / OUTAGE_MARKER).unlink()
+        clock.restore(directory)  # all other faults ended with the power
     else:
-        leftovers = clean(folder)
-    watchdog = _start_second_watchdog(code, folder)
+        leftovers = clean(directory)
+    watchdog = _start_second_watchdog(code, directory)
     agent = os.fork()
     if agent == 0:
         os.close(lock)
@@ -171,18 +171,18 @@ def serve(code: str, folder: Path) -> None:
         if os.geteuid() == 0:  # private mounts disappear with the agent
             kernel.unshare(kernel.CLONE_NEWNS)
             kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
-        asyncio.run(AgentServer(folder, leftovers).run())
+        asyncio.run(AgentServer(directory, leftovers).run())
         os._exit(0)
     with suppress(ChildProcessError):
         os.waitpid(agent, 0)
     with suppress(ProcessLookupError):  # programs that the agent started would go on changing the host
         os.killpg(agent, signal.SIGKILL)
-    heal(folder)
+    heal(directory)
     watchdog.kill()
     watchdog.wait()
 
 
-def _start_second_watchdog(code: str, folder: Path) -> subprocess.Popen[bytes]:
+def _start_second_watchdog(code: str, directory: Path) -> subprocess.Popen[bytes]:
     """Start a process that heals the host as soon as this process releases its lock.
 
     The watchdog has its own session and systemd scope, so that one signal does not end both processes. It waits as
@@ -190,6 +190,6 @@ def _start_second_watchdog(code: str, folder: Path) -> subprocess.Popen[bytes]:
     """
     systemd = os.geteuid() == 0 and Path("/run/systemd/system").is_dir()
     scope = ["systemd-run", "--scope", "--quiet", "--collect"] if systemd else []
-    heal = interpreter.command(code, "heal", str(folder), imports=Imports.NOTHING)
+    heal = interpreter.command(code, "heal", str(directory), imports=Imports.NOTHING)
     argv = [*scope, "flock", "--no-fork", LOCK, *heal]
     return subprocess.Popen(argv, stdin=subprocess.DEVNULL, start_new_session=True)

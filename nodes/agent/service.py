@@ -51,7 +51,7 @@ class MachineService:
         self._trial: TrialFlush | None = None
 
     def root(self) -> Path:
-        """Return the host's path of the machine's root folder; raises NodeError without power."""
+        """Return the host's path of the machine's root directory; raises NodeError without power."""
         return self.hardware.powered_boot().root
 
     async def powered(self) -> bool:
@@ -111,8 +111,8 @@ class MachineService:
             raise NodeError(f"{self.hardware.name}: flipping bits on its disk failed: {error}") from error
 
 
-def missing_abilities(why_no_ext4: str | None) -> dict[str, str]:
-    """Return the abilities that a machine lacks because of its disk or its user, with the reasons."""
+def missing_capabilities(why_no_ext4: str | None) -> dict[str, str]:
+    """Return the capabilities that a machine lacks because of its disk or its user, with the reasons."""
     reasons: dict[str, str | None] = dict.fromkeys(("PowerControl", "RottingDisk", "SealedDisk"), why_no_ext4)
-    reasons["UserFolders"] = files.why_not()
-    return {ability: why for ability, why in reasons.items() if why}
+    reasons["UserDirectories"] = files.why_not()
+    return {capability: why for capability, why in reasons.items() if why}

@@ -1,12 +1,12 @@
 """The one implementation of `harness.api.machine.Machine` for real processes: a client of the agent's service.
 
 Local machines call the service in-process. SSH and Vagrant machines call it over a channel. Their subclasses add
-only the abilities that the other backends lack.
+only the capabilities that the other backends lack.
 
 Copies files from a machine, which is not trusted.
 
 The copies are plain files of the user who runs the harness: mode 0644 if everybody could read the original, and
-0600 otherwise. Nothing is written outside the target folder. A failed copy leaves no partial file.
+0600 otherwise. Nothing is written outside the target directory. A failed copy leaves no partial file.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from typing import Any, BinaryIO
 
 from harness.api.injection import Stall
 from harness.api.machine import ClusterConfig, Completed, OnLine
-from harness.errors import FolderError, NodeError
+from harness.errors import DirectoryError, NodeError
 from harness.files import claim
 from harness.randomness import Draws, derive
 from harness.tasks import run_to_completion, together
@@ -38,9 +38,9 @@ from nodes.backends.process_output import ProcessHandle, ProcessTable
 class AgentMachine:
     """A `Machine` whose processes can be killed and paused, and that can lose its power and its disk.
 
-    The protocols of `harness.api` document the methods. The cluster's `missing` lists the abilities that the host
-    does not permit. A machine without power has no processes: killing, pausing and resuming do nothing, and calls
-    that need power raise NodeError.
+    The protocols of `harness.api` document the methods. The cluster's `missing` lists the capabilities that the
+    host does not permit. A machine without power has no processes: killing, pausing and resuming do nothing, and
+    calls that need power raise NodeError.
     """
 
     address = ""
@@ -104,10 +104,10 @@ class AgentMachine:
         async with self._without_stalls():
             await self.service.files.flush(remote, file_system=file_system)
 
-    async def folder_of(self, user: str) -> str:
+    async def directory_of(self, user: str) -> str:
         done = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])
         if done.returncode != 0:
-            raise NodeError(f"{self.name}: no folder for the user {user}: {last_line(done.stderr)}")
+            raise NodeError(f"{self.name}: no directory for the user {user}: {last_line(done.stderr)}")
         if done.stdout:  # a flush at each restart would commit the journal, with the server's changes
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
@@ -206,10 +206,10 @@ _FILES_AT_ONCE = 8
 
 
 async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: int) -> None:
-    """Copy a file or a folder, without links, sockets, pipes and devices.
+    """Copy a file or a directory, without links, sockets, pipes and devices.
 
-    Raises FolderError if `local` can't be written, and NodeError if `remote` can't be read or exceeds `limit_mb`.
-    Files that were copied completely stay.
+    Raises DirectoryError if `local` can't be written, and NodeError if `remote` can't be read or exceeds
+    `limit_mb`. Files that were copied completely stay.
     """
     entries = iter(await files.walk(remote))
     remaining = limit_mb << 20
@@ -248,7 +248,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
                 elif stat.S_ISREG(entry["mode"]):
                     await copy(entry, target)
             except OSError as error:
-                raise FolderError(f"{target}: can't be written: {error.strerror or error}") from error
+                raise DirectoryError(f"{target}: can't be written: {error.strerror or error}") from error
 
     await together(work() for _ in range(_FILES_AT_ONCE))
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from harness import files
-from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, Death, OnLine
-from harness.errors import FolderError, NodeError
+from harness.api.machine import LOG_CUT, MACHINE, ClusterConfig, OnLine, UnexpectedExit
+from harness.errors import DirectoryError, NodeError
 from nodes.agent.linux.boot import KILLED
 from nodes.agent.linux.processes import Supervisor
 
@@ -160,12 +160,12 @@ def reason_among(lines: Sequence[str]) -> str:
 def open_log(
     path: Path, *, recorder: OnLine | None, on_line: OnLine | None, limit_mb: int
 ) -> tuple[LogStream, LogStream]:
-    """Open a log for appending, and return the streams for standard output and error; raises FolderError."""
+    """Open a log for appending, and return the streams for standard output and error; raises DirectoryError."""
     try:
         files.claim(path).parent.mkdir(parents=True, exist_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
     except OSError as error:
-        raise FolderError(f"can't open a log: {error}") from error
+        raise DirectoryError(f"can't open a log: {error}") from error
     if os.fstat(fd).st_size > 0:
         with suppress(OSError):  # on a full disk, the first lost line causes the warning
             os.write(fd, f"--- {path.stem} started again, {datetime.now(UTC):%F %T} UTC\n".encode())
@@ -180,7 +180,7 @@ class ProcessHandle:
         self.number = number
         self.streams = streams
         self.watchers = 0
-        """How many callers have waited for or requested the exit. If any has, the exit is not a `Death`."""
+        """How many callers have waited for or requested the exit. If any has, the exit is not a `UnexpectedExit`."""
         self._supervisor = supervisor
         self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
@@ -225,12 +225,12 @@ class ProcessTable:
     def __init__(self, machine: str, config: ClusterConfig) -> None:
         self.machine = machine
         self._config = config
-        self._folder = config.folder.resolve()
+        self._directory = config.directory.resolve()
         self._processes: list[ProcessHandle] = []
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
         """Open the log of a process that is about to start; raises NodeError if one of that name still runs."""
-        config, log = self._config, self._folder / self._log(name)
+        config, log = self._config, self._directory / self._log(name)
         if any(process.name == name and process.returncode is None for process in self._processes):
             raise NodeError(f"{self.machine}: {name} is running already; see {log}")
         recorder = None if config.on_line is None else partial(config.on_line, self.machine)
@@ -269,8 +269,10 @@ class ProcessTable:
         return f"logs/{self.machine}/{process}.log"
 
     def _report(self, process: str, status: int, line: str, log: str) -> None:
-        if (on_death := self._config.on_death) is not None:
+        if (on_unexpected_exit := self._config.on_unexpected_exit) is not None:
             now = time.monotonic_ns()
-            on_death(
-                Death(node=self.machine, process=process, at_ns=now, status=status, last_line=line, log=log)
+            on_unexpected_exit(
+                UnexpectedExit(
+                    node=self.machine, process=process, at_ns=now, status=status, last_line=line, log=log
+                )
             )

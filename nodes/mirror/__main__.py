@@ -19,7 +19,7 @@ from nodes.mirror.server import FORCE_S, SideServer, WitnessServer
 def main() -> None:
     """Run one command. Exits with 64 for bad input, and with 1 for any other failure."""
     parser = argparse.ArgumentParser(
-        "python -m nodes.mirror", description="Mirror a folder between two servers, under any application."
+        "python -m nodes.mirror", description="Mirror a directory between two servers, under any application."
     )
     parser.add_argument("file", type=Path, help="the mirror's TOML file")
     parser.add_argument(

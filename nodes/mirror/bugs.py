@@ -22,8 +22,8 @@ _BUGS = (
         needs=("slow-disk", "power-cut", "disk-loss"),
     ),
     Bug(
-        name="flush-of-a-folder-not-mirrored",
-        summary="The flush of a folder reaches only the primary's own disk.",
+        name="flush-of-a-directory-not-mirrored",
+        summary="The flush of a directory reaches only the primary's own disk.",
         edits=(Edit("mount.py", "self.fsync(path, False, file)", "os.fsync(file)"),),
         where=Where(modes=(Mode.SYNC,), settings={"journal": "delete"}),
         needs=("partition", "kill", "power-cut"),

@@ -1,7 +1,8 @@
 """The mirrored files on a side's own disk, and the changes that both sides make to them.
 
-The folder holds only regular files and folders, and no change creates anything else. The mirror is root, and
-the application's user owns some of those folders. So the kernel must refuse a link in any part of a path.
+The directory holds only regular files and directories, and no change creates anything else. The mirror is root,
+and the application's user owns some of those directories. So the kernel must refuse a link in any part of a
+path.
 """
 
 import contextlib
@@ -28,7 +29,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Change(NamedTuple):
-    """One call, with the arguments that `MirroredFolder.apply` lists. The path `/` is the folder itself."""
+    """One call, with the arguments that `MirroredDirectory.apply` lists. The path `/` is the directory itself."""
 
     call: str
     path: str
@@ -37,7 +38,7 @@ class Change(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """What two copies of a file or folder must share, beside their content. A folder has the size 0."""
+    """What two copies of a file or directory must share, beside their content. A directory has the size 0."""
 
     mode: int
     uid: int
@@ -50,17 +51,17 @@ def block_hash(block: bytes) -> bytes:
     return hashlib.sha256(block).digest()[:HASH_BYTES]
 
 
-def open_without_links(path: Path | str, flags: int, folder: int = _AT_FDCWD) -> int:
+def open_without_links(path: Path | str, flags: int, directory: int = _AT_FDCWD) -> int:
     """Open a path like `os.open`, unless any part of it is a link. A new file is private."""
     how = struct.pack("QQQ", flags | os.O_CLOEXEC, 0o600 if flags & os.O_CREAT else 0, _RESOLVE_NO_SYMLINKS)
     long = ctypes.c_long
-    file: int = _libc.syscall(long(_OPENAT2), long(folder), os.fsencode(path), how, long(len(how)))
+    file: int = _libc.syscall(long(_OPENAT2), long(directory), os.fsencode(path), how, long(len(how)))
     if file < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(path))
     return file
 
 
-class MirroredFolder:
+class MirroredDirectory:
     """All methods raise OSError. A failed flush first calls `on_failed_flush`."""
 
     def __init__(self, root: Path, on_failed_flush: Callable[[], None]) -> None:
@@ -70,12 +71,12 @@ class MirroredFolder:
         self._flushing = threading.Lock()
 
     def open(self, path: str, flags: int) -> int:
-        """Open a mirrored file or folder. The caller closes it."""
+        """Open a mirrored file or directory. The caller closes it."""
         return open_without_links(_relative(path), flags | os.O_NOFOLLOW, self._root)
 
     @contextlib.contextmanager
     def opened(self, path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
-        """Yield an open file or folder."""
+        """Yield an open file or directory."""
         file = self.open(path, flags)
         try:
             yield file
@@ -126,17 +127,17 @@ class MirroredFolder:
                 raise OSError(errno.EINVAL, f"unknown call {change.call!r}")
 
     def flush(self, file: int, *, data_only: bool) -> None:
-        """Flush an open file or folder."""
+        """Flush an open file or directory."""
         with self._watched():
             (os.fdatasync if data_only else os.fsync)(file)
 
     def flush_path(self, path: str, *, data_only: bool) -> None:
-        """Flush a file or folder."""
+        """Flush a file or directory."""
         with self.opened(path) as file:
             self.flush(file, data_only=data_only)
 
     def flush_all(self) -> None:
-        """Flush all files and folders, by one flush of their file system."""
+        """Flush all files and directories, by one flush of their file system."""
         with self.opened("/") as root, self._watched():
             if _libc.syncfs(root):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -154,19 +155,19 @@ class MirroredFolder:
         return entries
 
     def entries(self, top: str = "/") -> dict[str, Entry]:
-        """Return `top` and all that is below it, each folder before its content."""
+        """Return `top` and all that is below it, each directory before its content."""
         found, todo = {}, [top]
         while todo:
             path = todo.pop()
             status = self.status(path)
-            is_folder = stat.S_ISDIR(status.st_mode)
-            if not is_folder and not (stat.S_ISREG(status.st_mode) and status.st_nlink == 1):
+            is_directory = stat.S_ISDIR(status.st_mode)
+            if not is_directory and not (stat.S_ISREG(status.st_mode) and status.st_nlink == 1):
                 raise OSError(errno.EINVAL, "links and special files can't be mirrored", f"files{path}")
             found[path] = Entry(
-                status.st_mode, status.st_uid, status.st_gid, 0 if is_folder else status.st_size
+                status.st_mode, status.st_uid, status.st_gid, 0 if is_directory else status.st_size
             )
-            if is_folder:
-                with self.opened(path) as folder, os.scandir(folder) as inside:
+            if is_directory:
+                with self.opened(path) as directory, os.scandir(directory) as inside:
                     todo += (f"{path.rstrip('/')}/{each.name}" for each in inside)
         return found
 
@@ -179,8 +180,8 @@ class MirroredFolder:
     @contextlib.contextmanager
     def _parent(self, path: str) -> Iterator[tuple[int, str]]:
         parent, _, name = _relative(path).rpartition("/")
-        with self.opened(f"/{parent}", os.O_DIRECTORY) as folder:
-            yield folder, name
+        with self.opened(f"/{parent}", os.O_DIRECTORY) as directory:
+            yield directory, name
 
     @contextlib.contextmanager
     def _watched(self) -> Iterator[None]:
@@ -194,9 +195,9 @@ class MirroredFolder:
 
 
 def _relative(path: str) -> str:
-    """Return a mirrored path as seen from the folder. So both sides have the same limit on its length."""
+    """Return a mirrored path as seen from the directory. So both sides have the same limit on its length."""
     if not path.startswith("/") or ".." in path.split("/"):
-        raise PermissionError(errno.EPERM, "the path leaves the folder", path)
+        raise PermissionError(errno.EPERM, "the path leaves the directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:
         raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
     return path.lstrip("/") or "."

@@ -1,4 +1,4 @@
-"""The folder as the application sees it: a FUSE file system that passes each change to the primary.
+"""The directory as the application sees it: a FUSE file system that passes each change to the primary.
 
 A call that can't be mirrored fails: links, special files, extended attributes, `fallocate`, and a rename that
 swaps. A removed file that is still open works on, and is not mirrored: no restart could find it.
@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 
 import mfusepy
 
-from nodes.mirror.files import Change, MirroredFolder, open_without_links
+from nodes.mirror.files import Change, MirroredDirectory, open_without_links
 from nodes.mirror.network import spawn
 from nodes.mirror.primary import MirrorPrimary
 
@@ -48,17 +48,17 @@ class FileCalls:
         self.ready.set()
 
     def getattr(self, path: str | None, file: int | None = None) -> dict[str, int]:
-        status = os.fstat(file or -1) if path is None else self._folder().status(path)
+        status = os.fstat(file or -1) if path is None else self._directory().status(path)
         times = {f"st_{kind}time": getattr(status, f"st_{kind}time_ns") for kind in "amc"}
         return {name: getattr(status, name) for name in _STATUS} | times
 
     def statfs(self, path: str) -> dict[str, int]:
-        with self._folder().opened("/") as root:
+        with self._directory().opened("/") as root:
             space = os.statvfs(root)
         return {name: getattr(space, name) for name in _SPACE}
 
     def readdir(self, path: str, file: int) -> list[tuple[str, dict[str, int], int]]:
-        with self._folder().opened(path) as folder, os.scandir(folder) as entries:
+        with self._directory().opened(path) as directory, os.scandir(directory) as entries:
             kinds = [
                 (each.name, each.inode(), stat.S_IFDIR if each.is_dir() else stat.S_IFREG) for each in entries
             ]
@@ -128,31 +128,31 @@ class FileCalls:
 
     def utimens(self, path: str, times: tuple[int, int]) -> None:
         """Set a file's times on this side only."""
-        status, now_ns = self._folder().status(path), time.time_ns()
+        status, now_ns = self._directory().status(path), time.time_ns()
         accessed, modified = (
             {_UTIME_NOW: now_ns, _UTIME_OMIT: old}.get(new, new)
             for old, new in zip((status.st_atime_ns, status.st_mtime_ns), times, strict=True)
         )
-        with self._folder().opened(path) as file:
+        with self._directory().opened(path) as file:
             os.utime(file, ns=(accessed, modified))
 
     def link(self, *_: object) -> NoReturn:
-        raise PermissionError(errno.EPERM, "only regular files and folders are mirrored")
+        raise PermissionError(errno.EPERM, "only regular files and directories are mirrored")
 
     symlink = mknod = link
 
-    def _folder(self) -> MirroredFolder:
+    def _directory(self) -> MirroredDirectory:
         self._primary.require()
-        return self._primary.folder
+        return self._primary.directory
 
     def _open(self, path: str, flags: int) -> int:
-        file = self._folder().open(path, flags)
+        file = self._directory().open(path, flags)
         self.files.add(file)
         return file
 
     def _create(self, path: str, mode: int) -> None:
         uid, gid, _ = mfusepy.fuse_get_context()
-        if (parent := self._folder().status(str(Path(path).parent))).st_mode & stat.S_ISGID:
+        if (parent := self._directory().status(str(Path(path).parent))).st_mode & stat.S_ISGID:
             gid, mode = parent.st_gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
         self._change("create", path, mode, uid, gid)
 
@@ -160,7 +160,7 @@ class FileCalls:
         if path is not None:
             change = Change(call, path, arguments)
             with self._primary.changing() as send:
-                self._primary.folder.apply(change)
+                self._primary.directory.apply(change)
                 send(change)
 
 
@@ -175,7 +175,7 @@ class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
 
 
 def is_mounted(point: Path) -> bool:
-    """Return whether a mirror has mounted this folder, even a dead one."""
+    """Return whether a mirror has mounted this directory, even a dead one."""
     escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
     return f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes())
 
@@ -188,7 +188,7 @@ def unmount(point: Path) -> None:
 
 @contextlib.contextmanager
 def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
-    """Mount the primary's folder for all users, with the kernel's checks of permissions. Raises OSError."""
+    """Mount the primary's directory for all users, with the kernel's checks of permissions. Raises OSError."""
     os.close(open_without_links(point, os.O_PATH))  # libfuse would follow a link
     calls, ended = FileCalls(primary), threading.Event()
 

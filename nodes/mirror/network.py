@@ -1,7 +1,7 @@
 """Blocking TCP connections that carry the frames of `nodes.reference.wire`.
 
-A mirror's connection begins with two requests. The ends exchange nonces, and then their `proofs` of the secret.
-The caller proves it first, so a stranger who calls gets nothing against which to try guesses.
+A mirror's connection begins with two requests. The ends exchange nonces, and then their `evidence_items` of the
+secret. The caller proves it first, so a stranger who calls gets nothing against which to try guesses.
 """
 
 import contextlib
@@ -29,15 +29,15 @@ MOST_STRANGERS = 128
 _STRANGER_BYTES = 512
 
 
-def proofs(secret: str, address: tuple[str, int], *nonces: object) -> list[str]:
+def evidence_items(secret: str, address: tuple[str, int], *nonces: object) -> list[str]:
     """Return the proofs of the caller and of the machine at `address`. Neither is valid on another connection."""
     texts = (to_json([role, address, nonces]) for role in ("caller", "called"))
     return [hmac.digest(secret.encode(), text, "sha256").hex() for text in texts]
 
 
-def require_proof(message: Message, expected: str) -> None:
+def require_evidence(message: Message, expected: str) -> None:
     """Raise PermissionError unless the message has the expected proof."""
-    if not hmac.compare_digest(to_json(message.get("proof")), to_json(expected)):
+    if not hmac.compare_digest(to_json(message.get("evidence")), to_json(expected)):
         raise PermissionError("the other end has another secret")
 
 
@@ -56,7 +56,7 @@ def spawn(work: Callable[..., object], *arguments: object) -> threading.Thread:
 class Connection:
     """One thread may receive while others send. All methods raise OSError.
 
-    `receive` fails after `silence_s` without a byte. `send` has no time-out, but `shut_down` ends it.
+    `receive` fails after `silence_s` without a byte. `send` has no timeout, but `shut_down` ends it.
     """
 
     def __init__(self, connected: socket.socket, source: str, silence_s: float) -> None:
@@ -79,8 +79,8 @@ class Connection:
         connected = socket.create_connection(address, silence_s, (source, 0) if source else None)
         self, nonce = cls(connected, address[0], silence_s), secrets.token_hex(16)
         try:
-            ours, theirs = proofs(secret, address, nonce, self.ask({"nonce": nonce}).get("nonce"))
-            require_proof(self.ask({"proof": ours}), theirs)
+            ours, theirs = evidence_items(secret, address, nonce, self.ask({"nonce": nonce}).get("nonce"))
+            require_evidence(self.ask({"evidence": ours}), theirs)
         except OSError:
             self.close()
             raise
@@ -90,16 +90,16 @@ class Connection:
         """Exchange the proofs with one who has called `address`."""
         self._allowed_bytes = _STRANGER_BYTES
         (request, _), nonce = self.receive(), secrets.token_hex(16)
-        theirs, ours = proofs(secret, address, request.get("nonce"), nonce)
+        theirs, ours = evidence_items(secret, address, request.get("nonce"), nonce)
         self.reply(request, {"nonce": nonce})
         request, _ = self.receive()
         try:
-            require_proof(request, theirs)
+            require_evidence(request, theirs)
         except PermissionError:
             self.reply(request, {"refused": "wrong secret"})
             raise
         self._allowed_bytes = math.inf
-        self.reply(request, {"proof": ours})
+        self.reply(request, {"evidence": ours})
 
     def send(self, frames: bytes) -> None:
         """Send whole frames."""

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from nodes.mirror.files import MirroredFolder, open_without_links
+from nodes.mirror.files import MirroredDirectory, open_without_links
 from nodes.mirror.network import Connection
 from nodes.mirror.settings import Settings, require_private
 from nodes.mirror.side import CopyState, Saved, Side, WitnessRecord
@@ -60,14 +60,14 @@ class MirrorNode:
         self.position: int | None = None
         self.alone_s = time.monotonic()
         self._file, self._boot = StateFile(settings.data), boot()
-        files = self._file.folder / "files"
+        files = self._file.directory / "files"
         if files.is_symlink():
-            raise OSError(f"{settings.data}/files must be a folder, not a link")
+            raise OSError(f"{settings.data}/files must be a directory, not a link")
         if not files.exists():  # whatever the state says, this side has no copy
             self._file.write([*Saved(), self._boot])
             files.mkdir()
         self.side = Side(name, settings.rules, self._load(), time.monotonic())
-        self.folder = MirroredFolder(files, self._flush_failed)
+        self.directory = MirroredDirectory(files, self._flush_failed)
 
     def connect(self, name: str, silence_s: float) -> contextlib.closing[Connection]:
         """Connect to another machine, for a `with` block. Raises OSError."""
@@ -128,20 +128,20 @@ SECTOR = 512
 
 
 class StateFile:
-    """The file `state` in a private folder. Only one process at a time can have it. All methods raise OSError."""
+    """The file `state` in a private directory. Only one process at a time can have it. All methods raise OSError."""
 
-    def __init__(self, folder: Path) -> None:
-        checked = open_without_links(folder, os.O_DIRECTORY)
-        require_private(checked, folder)
-        self.folder = Path(f"/proc/self/fd/{checked}")
-        """The folder that was checked, even if another one takes its name."""
+    def __init__(self, directory: Path) -> None:
+        checked = open_without_links(directory, os.O_DIRECTORY)
+        require_private(checked, directory)
+        self.directory = Path(f"/proc/self/fd/{checked}")
+        """The directory that was checked, even if another one takes its name."""
         self._file = open_without_links("state", os.O_RDWR | os.O_CREAT, checked)
-        require_private(self._file, folder / "state")
+        require_private(self._file, directory / "state")
         self._named = False
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise OSError(f"another mirror uses {folder}") from None
+            raise OSError(f"another mirror uses {directory}") from None
 
     def read(self) -> Any:
         """Return the saved value, or None if there is none. Raises ValueError if the file is damaged."""
@@ -152,12 +152,12 @@ class StateFile:
         """Replace the value, and flush it."""
         os.pwrite(self._file, json.dumps(value).encode().ljust(SECTOR), 0)
         os.fdatasync(self._file)
-        for path in () if self._named else (self.folder, self.folder / ".."):
-            folder = os.open(path, os.O_RDONLY)
+        for path in () if self._named else (self.directory, self.directory / ".."):
+            directory = os.open(path, os.O_RDONLY)
             try:
-                os.fsync(folder)
+                os.fsync(directory)
             finally:
-                os.close(folder)
+                os.close(directory)
         self._named = True
 
 

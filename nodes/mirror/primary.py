@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
-from nodes.mirror.files import BLOCK, HASH_BYTES, Change, Entry, MirroredFolder, block_hash
+from nodes.mirror.files import BLOCK, HASH_BYTES, Change, Entry, MirroredDirectory, block_hash
 from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm
 from nodes.mirror.network import BROKEN, Connection, Message, frame, spawn
 from nodes.mirror.node import MirrorNode
@@ -48,7 +48,7 @@ class MirrorPrimary:
     """One term. Once it is over, every call of the application fails with EIO."""
 
     def __init__(self, node: MirrorNode, term: PrimaryTerm) -> None:
-        self.folder = node.folder
+        self.directory = node.directory
         self._node, self._term, self._rules = node, term, node.settings.rules
         self._order = threading.Lock()
         """Held from a change of the files until that change is in the stream."""
@@ -76,13 +76,13 @@ class MirrorPrimary:
             yield self._add_change
 
     def flush(self, path: str, file: int, *, data_only: bool) -> None:
-        """Flush an open file or folder on both sides at once, and wait as the mode demands. Raises OSError."""
+        """Flush an open file or directory on both sides at once, and wait as the mode demands. Raises OSError."""
         node, term = self._node, self._term
         with self._order, node.lock:
             position = self._add({"op": "flush", "path": path, "data_only": data_only}, urgent=True)
             term.begin_flush(position, time.monotonic())
         try:
-            self.folder.flush(file, data_only=data_only)
+            self.directory.flush(file, data_only=data_only)
         finally:
             self.require()
         with node.lock:
@@ -185,7 +185,7 @@ class MirrorPrimary:
         lock = self._node.lock
         try:
             with self._order:
-                repairs = Repairs(self.folder, entries, hashes)
+                repairs = Repairs(self.directory, entries, hashes)
                 with lock:
                     if self._link is not link:
                         return
@@ -264,10 +264,10 @@ class Repairs:
     """One comparison with a peer that has these `entries`, and these `hashes` of each file's blocks."""
 
     def __init__(
-        self, folder: MirroredFolder, entries: Mapping[str, Entry], hashes: Mapping[str, bytes]
+        self, directory: MirroredDirectory, entries: Mapping[str, Entry], hashes: Mapping[str, bytes]
     ) -> None:
-        self._folder = folder
-        ours = folder.entries()
+        self._directory = directory
+        ours = directory.entries()
         self.first = list(_structure(ours, entries))
         """The changes to send before any other."""
         self._pending = {
@@ -285,7 +285,7 @@ class Repairs:
         """Compare some blocks, and return the writes of those that differ."""
         path, file = next(iter(self._pending.items()))
         writes = []
-        for number, block in enumerate(islice(self._folder.blocks(path, file.block), _STEP), file.block):
+        for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
             # Where the peer had no block, it has zeros now.
             if block_hash(block) != theirs if theirs else block.strip(b"\0"):

@@ -53,7 +53,7 @@ class Secondary:
             node.position = None
 
     def _survey(self) -> None:
-        for path, entry in self._node.folder.reload().items():
+        for path, entry in self._node.directory.reload().items():
             hashes = self._hashes(path) if entry.size else iter(())
             while True:
                 some = list(islice(hashes, _HASHES))
@@ -65,11 +65,11 @@ class Secondary:
     def _hashes(self, path: str) -> Iterator[bytes]:
         """Yield the hashes of a file. A file that the disk can't read is removed, so the next stream sends it."""
         try:
-            yield from map(block_hash, self._node.folder.blocks(path))
+            yield from map(block_hash, self._node.directory.blocks(path))
         except OSError as error:
             if error.errno == errno.EIO:
                 self._begin_repairs()
-                self._node.folder.apply(Change("unlink", path))
+                self._node.directory.apply(Change("unlink", path))
             raise
 
     def _begin_repairs(self) -> None:
@@ -86,7 +86,7 @@ class Secondary:
                 if not (self._stream.marked or self._repairing):
                     self._begin_repairs()
                 call, path, arguments = message["change"]
-                node.folder.apply(Change(call, path, arguments, data))
+                node.directory.apply(Change(call, path, arguments, data))
             case "flush" if self._stream.marked:
                 if node.settings.rules.mode is MirrorMode.SEMI_SYNC_MEMORY:
                     self._confirm()
@@ -96,7 +96,7 @@ class Secondary:
             case "repaired":
                 self._confirm()
             case "marker":
-                node.folder.flush_all()  # an equal hash may have come from the page cache
+                node.directory.flush_all()  # an equal hash may have come from the page cache
                 with node.lock:
                     self._require()
                     node.side.end_repairs()
@@ -106,7 +106,7 @@ class Secondary:
     def _flush(self, message: Message) -> None:
         """Repeat a flush. While flushes keep a slow disk busy, marks get only a tenth of its time."""
         began_s = time.monotonic()
-        self._node.folder.flush_path(message["path"], data_only=message["data_only"])
+        self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()
         self._busy_s = min(now_s + MARK_S / 4, self._heard_s + 10 * (now_s - began_s))
 

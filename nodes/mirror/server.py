@@ -71,7 +71,7 @@ class SideServer:
         self._followed: Connection | None = None
 
     def run(self) -> None:
-        """Serve for ever. Raises OSError if this machine can't mount the folder."""
+        """Serve for ever. Raises OSError if this machine can't mount the directory."""
         os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # or mfusepy prefers libfuse 2
         from nodes.mirror import mount  # it loads libfuse, which the witness does not need
 
@@ -84,7 +84,7 @@ class SideServer:
         while True:
             with node.lock:
                 term = node.changed.wait_for(lambda: self._side.term(time.monotonic()))
-            assert term is not None, "the wait has no time-out"
+            assert term is not None, "the wait has no timeout"
             with node.role, contextlib.closing(MirrorPrimary(node, term)) as primary:
                 if self._prepare(term, primary):
                     spawn(primary.keep_streaming)
@@ -96,7 +96,7 @@ class SideServer:
         """Flush what the application will read. Return whether this side is still the primary."""
         node = self._node
         try:
-            node.folder.reload()
+            node.directory.reload()
             with node.lock:
                 self._side.flushed_for(term, time.monotonic())
                 node.await_saved(primary.lasts)
@@ -229,7 +229,7 @@ _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd 
 def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
     """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
 
-    It never starts in the bare folder that an `umount` leaves. The mirror's own process must never enter the
+    It never starts in the bare directory that an `umount` leaves. The mirror's own process must never enter the
     mount, because it would wait for itself.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2

@@ -83,7 +83,7 @@ _DEFAULTS = {
 
 
 def require_private(file: int, path: Path) -> None:
-    """Raise PermissionError unless only this user has rights to an open file or folder, whose name is `path`."""
+    """Raise PermissionError unless only this user has rights to an open file or directory, whose name is `path`."""
     status, user, name = os.fstat(file), os.geteuid(), shlex.quote(str(path))
     if status.st_uid != user or status.st_mode & 0o077:
         raise PermissionError(

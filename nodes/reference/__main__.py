@@ -24,13 +24,13 @@ def main() -> int:
     except ValueError as error:
         sys.stderr.write(f"{options_parser.prog}: {error}\n")
         return Exit.USAGE
-    folder = Path(options.data)
-    if options.resync and folder.exists():
-        folder.rename(folder.with_name(f"{folder.name}.before-resync-{time.time_ns()}"))
+    directory = Path(options.data)
+    if options.resync and directory.exists():
+        directory.rename(directory.with_name(f"{directory.name}.before-resync-{time.time_ns()}"))
     gc.freeze()
     gc.set_threshold(20_000, 50, 100)
     host = ThreadedHost(_report if options.events else _event_logger(settings.name))
-    return _run(run_node(settings, folder, host))
+    return _run(run_node(settings, directory, host))
 
 
 def _run(coroutine: Coroutine[Any, Any, Exit]) -> Exit:

@@ -93,7 +93,7 @@ class StoreClient:
     """A client of a whole cluster, or of the node `only`.
 
     `session` is a name that no other client uses. With a session, the client retries writes of unknown outcome
-    until the time-out, and the store applies each write once. A session's writes must not overlap. `first` chooses
+    until the timeout, and the store applies each write once. A session's writes must not overlap. `first` chooses
     the node to ask first, which spreads many clients over the cluster.
     """
 

@@ -58,7 +58,7 @@ class NodeCore:
         self.out: list[fx.Effect] = []
         self.connected: dict[str, ms.Hello] = {}
         self.meta = found.meta
-        self.highest_epoch = found.meta.promised
+        self.highest_epoch = found.meta.current_epoch
         self.heard_ns = now
         self.heard_of: str | None = None
         """The primary that this node last heard, or the candidate that it last voted for, at `heard_ns`."""
@@ -94,7 +94,7 @@ class NodeCore:
     def save(self, **changes: Any) -> None:
         """Change fields of `meta`, durably."""
         self.meta = replace(self.meta, **changes)
-        self.saw_epoch(self.meta.promised)
+        self.saw_epoch(self.meta.current_epoch)
         self.out.append(fx.SaveMeta(self.meta))
 
     def saw_epoch(self, epoch: int) -> None:
@@ -131,7 +131,7 @@ class NodeCore:
         """Report that this node drops the entries after `after`, to follow the current primary."""
         for epoch, first, last in self.log.ranges_between(after + 1, self.log.last):
             self.report(
-                "truncated", now, epoch=epoch, first=first, last=last, follows=self.meta.promised, **how
+                "truncated", now, epoch=epoch, first=first, last=last, follows=self.meta.current_epoch, **how
             )
 
     def report_applied(self, now: int) -> None:

@@ -14,10 +14,10 @@ from nodes.reference.rules import Record
 
 @readonly_keywords
 class Meta:
-    """A node's durable state besides its log. `promised` is the newest epoch that it followed, voted in or led."""
+    """A node's durable state besides its log. `current_epoch` is the newest epoch that it followed, voted in or led."""
 
     identity: str
-    promised: int = 0
+    current_epoch: int = 0
     record: Record | None = None
 
 

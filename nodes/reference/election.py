@@ -14,7 +14,7 @@ from nodes.reference.settings import Failover
 
 
 class Candidate(NodeRole):
-    """The `NodeRole` of a node that stands for one epoch, until it wins or a random time-out passes."""
+    """The `NodeRole` of a node that stands for one epoch, until it wins or a random timeout passes."""
 
     def __init__(self, core: NodeCore, now: int, succeeds: int = 0) -> None:
         self._core = core
@@ -79,7 +79,7 @@ class Candidate(NodeRole):
             return None  # this node's own vote still belongs to a primary that has not stepped down
         if self._trial:
             self._trial = False
-            core.save(promised=self.epoch)
+            core.save(current_epoch=self.epoch)
             return self.request_votes(now)
         record = newest(self._granted)
         assert record is not None, "no election is won without a record"
@@ -112,16 +112,16 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
     """Return why this node refuses `peer` its vote, or None. `leading` means that this node holds a lease."""
     if not core.may_vote:
         return "has no vote: its disk is new"
-    if request.epoch <= core.meta.promised:
-        return f"has promised epoch {core.meta.promised}"
+    if request.epoch <= core.meta.current_epoch:
+        return f"has promised epoch {core.meta.current_epoch}"
     if not core.settings.leads(peer, request.epoch):
         return f"epoch {request.epoch} is not one of {peer}'s"
-    if 0 < request.succeeds == core.meta.promised:
+    if 0 < request.succeeds == core.meta.current_epoch:
         return None  # that primary needs its lease no longer, and no log is more recent than its own
     if core.settings.failover is Failover.MANUAL:
         # The last primary may resume after a restart if nobody was promoted since. A longer log on the voter
         # does not matter, because the primary flushed every write before it acknowledged the write.
-        return None if core.settings.leads(peer, core.meta.promised) else "leaves it to an operator"
+        return None if core.settings.leads(peer, core.meta.current_epoch) else "leaves it to an operator"
     if leading:
         return "is the primary itself"
     if _grants_lease(core, now) and core.heard_of != peer:
@@ -138,7 +138,7 @@ def vote_reply(core: NodeCore, request: ms.AskVote, refusal: str | None) -> ms.V
         trial=request.trial,
         granted=refusal is None,
         reason=refusal or "",
-        promised=core.meta.promised,
+        current_epoch=core.meta.current_epoch,
         identity=core.meta.identity,
         log_epoch=core.log.end.epoch,
         log_index=core.log.last,

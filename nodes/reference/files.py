@@ -1,7 +1,7 @@
 """The store's interface to a file system. It is small, so that the same code runs on simulated disks.
 
 Descriptors are integers, as in POSIX. Content is durable only after `sync` or `sync_data`, and a new or changed
-name only after `sync_folder`. Every method raises OSError as the system call would.
+name only after `sync_directory`. Every method raises OSError as the system call would.
 """
 
 import fcntl
@@ -50,16 +50,16 @@ class Files(Protocol):
         """Remove a file's name."""
 
     def exists(self, path: Path) -> bool:
-        """Return whether the file or folder exists."""
+        """Return whether the file or directory exists."""
 
-    def names(self, folder: Path) -> list[str]:
-        """Return the names in a folder, sorted."""
+    def names(self, directory: Path) -> list[str]:
+        """Return the names in a directory, sorted."""
 
-    def make_folder(self, folder: Path) -> None:
-        """Create a folder and its parents, unless they exist."""
+    def make_directory(self, directory: Path) -> None:
+        """Create a directory and its parents, unless they exist."""
 
-    def sync_folder(self, folder: Path) -> None:
-        """Make the names in a folder durable."""
+    def sync_directory(self, directory: Path) -> None:
+        """Make the names in a directory durable."""
 
     def lock(self, path: Path) -> int:
         """Open a file and lock it until it is closed. Raises BlockingIOError if it is already locked."""
@@ -109,14 +109,14 @@ class HostFiles:
     def exists(self, path: Path) -> bool:
         return path.exists()
 
-    def names(self, folder: Path) -> list[str]:
-        return sorted(path.name for path in folder.iterdir())
+    def names(self, directory: Path) -> list[str]:
+        return sorted(path.name for path in directory.iterdir())
 
-    def make_folder(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
+    def make_directory(self, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
 
-    def sync_folder(self, folder: Path) -> None:
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    def sync_directory(self, directory: Path) -> None:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(descriptor)
         finally:
@@ -156,6 +156,6 @@ def read_whole(files: Files, path: Path) -> bytes:
 
 
 def rename_durably(files: Files, old: Path, new: Path) -> None:
-    """Rename a file and flush its folder."""
+    """Rename a file and flush its directory."""
     files.rename(old, new)
-    files.sync_folder(new.parent)
+    files.sync_directory(new.parent)

@@ -18,7 +18,7 @@ from typing import Protocol, TypeVar
 
 from nodes.reference.files import Files, HostFiles
 
-_FOLDER = Path("/dev/shm")  # noqa: S108 - links and other users' files are ignored
+_DIRECTORY = Path("/dev/shm")  # noqa: S108 - links and other users' files are ignored
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -37,7 +37,7 @@ class Markers(Protocol):
 class SharedMemoryMarkers:
     """`Markers` as files in /dev/shm.
 
-    In some containers /dev/shm is an ordinary folder that survives a power cut, so each file holds the kernel's
+    In some containers /dev/shm is an ordinary directory that survives a power cut, so each file holds the kernel's
     boot id. A marker counts only if it has the current boot id and belongs to this user.
     """
 
@@ -61,7 +61,7 @@ def _open_private(path: str, flags: int) -> int:
 
 
 def _path(name: str) -> Path:
-    return _FOLDER / f"acked-{name}"
+    return _DIRECTORY / f"acked-{name}"
 
 
 T = TypeVar("T")

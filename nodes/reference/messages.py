@@ -55,13 +55,13 @@ class AskVote:
 
 @readonly_keywords
 class VoteReply:
-    """The answer to AskVote; `promised` is the newest epoch that the voter knows. For `vouches` see `rules`."""
+    """The answer to AskVote; `current_epoch` is the newest epoch that the voter knows. For `vouches` see `rules`."""
 
     epoch: int
     trial: bool
     granted: bool
     reason: str
-    promised: int
+    current_epoch: int
     identity: str
     log_epoch: int
     log_index: int
@@ -87,9 +87,9 @@ class Heartbeat(FromPrimary):
 
 @readonly_keywords
 class HeartbeatReply(ToPrimary):
-    """The answer to a Heartbeat. If `promised` is above the primary's epoch, the primary is deposed."""
+    """The answer to a Heartbeat. If `current_epoch` is above the primary's epoch, the primary is deposed."""
 
-    promised: int
+    current_epoch: int
     at: int
     identity: str
     clock: int

@@ -137,7 +137,7 @@ class Node:
             case ms.AskVote():
                 self._vote(peer, message, now)
             case ms.VoteReply():
-                self.core.saw_epoch(message.promised)
+                self.core.saw_epoch(message.current_epoch)
                 if isinstance(role, Candidate):
                     self.change_role(role.received(peer, message, now), now)
             case ms.StepDown() if isinstance(role, Primary) and role.epoch == message.epoch:
@@ -156,9 +156,9 @@ class Node:
         core = self.core
         if not core.settings.leads(peer, epoch):
             raise ProtocolError(f"epoch {epoch} is not one of {peer}'s")
-        if epoch < core.meta.promised:
+        if epoch < core.meta.current_epoch:
             return None
-        if epoch > core.meta.promised:
+        if epoch > core.meta.current_epoch:
             self._promise(epoch, f"{peer} is primary of epoch {epoch}", now)
         if not isinstance(self.role, Replica) or self.role.primary != peer or self.role.epoch != epoch:
             self.change_role(BecomeReplica(peer), now)
@@ -182,7 +182,7 @@ class Node:
         """Promise to reject all epochs below `epoch`. A primary steps down first, for `reason`."""
         if isinstance(self.role, Primary):
             self.change_role(BecomeReplica(reason=reason), now)
-        self.core.save(promised=epoch)
+        self.core.save(current_epoch=epoch)
 
     # Events from the disk
 

@@ -118,9 +118,9 @@ class Primary(NodeRole):
                 feed.acknowledged(message.flushed, message.written)
                 feed.clock = max(feed.clock, message.clock)
             case ms.HeartbeatReply():
-                self._core.saw_epoch(message.promised)
-                if message.promised > self.epoch:
-                    return BecomeReplica(reason=f"{peer} has promised epoch {message.promised}")
+                self._core.saw_epoch(message.current_epoch)
+                if message.current_epoch > self.epoch:
+                    return BecomeReplica(reason=f"{peer} has promised epoch {message.current_epoch}")
                 if message.epoch == self.epoch:
                     feed.identify(message.identity)
                     feed.lease_ns = max(feed.lease_ns, message.at)
@@ -248,7 +248,7 @@ def _open_epoch(core: NodeCore, term: BecomePrimary, now: int) -> int:
     """Make the log and the new epoch durable, append the epoch's first entry, and return its index."""
     core.flush_now(now)  # inherited entries may be on no other disk, and later elections rely on this one
     core.vouch()
-    core.save(promised=term.epoch)
+    core.save(current_epoch=term.epoch)
     gave_up = term.record.gave_up
     core.report(
         "elected",

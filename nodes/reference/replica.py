@@ -26,7 +26,7 @@ class Replica(NodeRole):
     def __init__(self, core: NodeCore, primary: str | None, now: int, *, waits_for: str = "") -> None:
         self._core = core
         self.primary = primary
-        self.epoch = core.meta.promised
+        self.epoch = core.meta.current_epoch
         self.waits_for = waits_for
         self.fresh_ns: int | None = None
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
@@ -167,7 +167,7 @@ class _Stream:
     def __init__(self, core: NodeCore, primary: str, now: int) -> None:
         self._core = core
         self._primary = primary
-        self._epoch = core.meta.promised
+        self._epoch = core.meta.current_epoch
         self.number = core.rng.randrange(1, 1 << 48)
         self.asked_ns = now
         self.accepted = False
@@ -238,7 +238,7 @@ def heartbeat_reply(core: NodeCore, heartbeat: ms.Heartbeat, now: int) -> ms.Hea
     record_epoch, record_seq = core.record.version if core.record else (0, 0)
     return ms.HeartbeatReply(
         epoch=heartbeat.epoch,
-        promised=core.meta.promised,
+        current_epoch=core.meta.current_epoch,
         at=heartbeat.at,
         identity=core.meta.identity,
         clock=now,

@@ -61,7 +61,7 @@ def status(core: NodeCore, role: NodeRole, now: int) -> dict[str, Any]:
         "ok": True,
         "node": core.name,
         "identity": core.meta.identity,
-        "epoch": core.meta.promised,
+        "epoch": core.meta.current_epoch,
         "role": "witness" if core.settings.witness else type(role).__name__.lower(),
         "log": [core.log.end.epoch, core.log.last],
         "written": core.written,
@@ -164,7 +164,7 @@ def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
         return BecomePrimary(epoch, record, "operator")
     if core.settings.failover is not Failover.MANUAL:
         if isinstance(role, Replica) and role.primary is not None:
-            core.send(role.primary, ms.StepDown(epoch=core.meta.promised))
+            core.send(role.primary, ms.StepDown(epoch=core.meta.current_epoch))
         return BecomeCandidate()
     if core.record is None or not core.may_vote:
         raise _Refusal("this node's disk is new: it holds nothing that was acknowledged")

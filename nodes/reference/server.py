@@ -253,7 +253,7 @@ class Exit(enum.IntEnum):
     IN_USE = 75
 
 
-async def run_node(settings: NodeSettings, folder: Path, host: StoreHost) -> Exit:
+async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> Exit:
     """Run a node until it fails or has shut down, and return the exit status."""
 
     def ended(status: Exit, why: str) -> Exit:
@@ -261,15 +261,15 @@ async def run_node(settings: NodeSettings, folder: Path, host: StoreHost) -> Exi
         return status
 
     try:
-        storage = Storage(folder, settings, files=host.files, identity=host.new_identity())
+        storage = Storage(directory, settings, files=host.files, identity=host.new_identity())
     except CorruptDiskError as error:
         event = {"event": "damaged", "at": host.now_ns(), "reason": str(error)}
         host.report(json.dumps(event).encode() + b"\n")
         return ended(Exit.DAMAGED, f"{error}; see --resync")
     except BlockingIOError:
-        return ended(Exit.IN_USE, f"another process uses {folder}")
+        return ended(Exit.IN_USE, f"another process uses {directory}")
     except OSError as error:
-        return ended(Exit.DISK, f"{folder} can't be used: {error}")
+        return ended(Exit.DISK, f"{directory} can't be used: {error}")
     me = settings.members[settings.names.index(settings.name)]
     try:
         server = Server(settings, storage, host=host)

@@ -1,4 +1,4 @@
-"""The configuration of a node: the members, the mode, time-outs and sizes.
+"""The configuration of a node: the members, the mode, timeouts and sizes.
 
 The command-line options of a node.
 """
@@ -138,7 +138,7 @@ class NodeSettings:
                 "witness failover needs two nodes and one witness, and no other failover has a witness"
             )
         if self.lease_ns >= self.election_ns:
-            raise ValueError("the lease must be shorter than the election time-out")
+            raise ValueError("the lease must be shorter than the election timeout")
         if self.leased and self.heartbeat_ns >= self.lease_ns:
             raise ValueError("heartbeats must come more often than once a lease")
 
@@ -211,7 +211,7 @@ def parser() -> argparse.ArgumentParser:
         prog="python -m nodes.reference",
         description="Run one node of the reference store: a replicated key-value store, written to be read.",
         epilog=(
-            "Start each member on a blank folder, then bootstrap the cluster once: "
+            "Start each member on a blank directory, then bootstrap the cluster once: "
             "acked system client --nodes n1=127.0.0.1:7001,… bootstrap n1"
         ),
     )
@@ -224,7 +224,7 @@ def parser() -> argparse.ArgumentParser:
         metavar="NAME=HOST:PORT",
         help="repeat for every member, including this node; append `:witness` for a witness",
     )
-    options.add_argument("--data", required=True, metavar="FOLDER", help="the node's data folder")
+    options.add_argument("--data", required=True, metavar="DIRECTORY", help="the node's data directory")
     options.add_argument("--mode", choices=[mode.value for mode in Mode])
     options.add_argument("--sync-set", type=_names, metavar="N1,N2", help="the sync set, or hybrid's pair")
     options.add_argument("--failover", choices=[kind.value for kind in Failover])
@@ -237,7 +237,7 @@ def parser() -> argparse.ArgumentParser:
     options.add_argument(
         "--resync",
         action="store_true",
-        help="move a damaged folder aside and start blank; the node has no vote until it has caught up",
+        help="move a damaged directory aside and start blank; the node has no vote until it has caught up",
     )
     return options
 

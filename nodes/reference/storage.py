@@ -1,4 +1,4 @@
-"""A node's data folder: recovery at start-up, and the files of snapshots.
+"""A node's data directory: recovery at start-up, and the files of snapshots.
 
 - `meta`: the identity, the promised epoch and the protection record.
 - `flushed`: a lower bound on how far the log was durable.
@@ -43,22 +43,22 @@ class FatalError(Exception):
 
 
 class Storage:
-    """The open folder. All methods block, so the server calls those for snapshots in a worker thread."""
+    """The open directory. All methods block, so the server calls those for snapshots in a worker thread."""
 
-    def __init__(self, folder: Path, settings: NodeSettings, *, files: Files, identity: str) -> None:
-        """Open the folder and read it into `recovered`. A blank disk gets `identity`.
+    def __init__(self, directory: Path, settings: NodeSettings, *, files: Files, identity: str) -> None:
+        """Open the directory and read it into `recovered`. A blank disk gets `identity`.
 
-        Raises CorruptDiskError, or BlockingIOError if another process has the folder open.
+        Raises CorruptDiskError, or BlockingIOError if another process has the directory open.
         """
-        self._folder = folder
+        self._directory = directory
         self._sessions = settings.sessions
         self._part_bytes = settings.part_bytes
         self._files = files
-        files.make_folder(folder)
-        self._lock = files.lock(folder / "lock")
+        files.make_directory(directory)
+        self._lock = files.lock(directory / "lock")
         self._writer: SnapshotWriter | None = None
-        self.meta_file = MetaFile(folder / "meta", files=files, identity=identity)
-        self.wal = Wal(folder / "log", files=files, segment_bytes=settings.segment_bytes)
+        self.meta_file = MetaFile(directory / "meta", files=files, identity=identity)
+        self.wal = Wal(directory / "log", files=files, segment_bytes=settings.segment_bytes)
         self.recovered = self._recover()
 
     def _recover(self) -> Recovered:
@@ -83,7 +83,7 @@ class Storage:
         return Recovered(meta=self.meta_file.meta, log=log, state=state, snapshot=base)
 
     def _load(self, state: KeyValueState) -> tuple[int, list[Range]]:
-        path = self._folder / "snapshot"
+        path = self._directory / "snapshot"
         if not self._files.exists(path):
             return 0, []
         try:
@@ -96,7 +96,7 @@ class Storage:
     def begin_snapshot(self, index: int, history: Sequence[Range]) -> None:
         """Start a snapshot, and drop any unfinished one."""
         self.abandon_snapshot()
-        self._writer = SnapshotWriter(self._folder, index, history, files=self._files)
+        self._writer = SnapshotWriter(self._directory, index, history, files=self._files)
 
     def snapshot_rows(self, rows: Sequence[list[Any]]) -> None:
         """Add rows to the snapshot, unless it was abandoned. An OSError abandons the snapshot."""
@@ -129,13 +129,13 @@ class Storage:
 
     def read_part(self, offset: int) -> tuple[bytes, bool]:
         """Return the part of the current snapshot at `offset`, and whether it is the last part."""
-        with opened(self._files, self._folder / "snapshot") as descriptor:
+        with opened(self._files, self._directory / "snapshot") as descriptor:
             data = self._files.read(descriptor, self._part_bytes, offset)
             return data, offset + len(data) >= self._files.size(descriptor)
 
     def write_part(self, offset: int, data: bytes) -> None:
         """Store a part of the snapshot that the primary is sending."""
-        with opened(self._files, self._folder / "snapshot.in", new=offset == 0) as descriptor:
+        with opened(self._files, self._directory / "snapshot.in", new=offset == 0) as descriptor:
             self._files.write(descriptor, data, offset)
 
     def install(self, index: int, frames: Sequence[bytes]) -> tuple[KeyValueState, list[Range]]:
@@ -145,7 +145,7 @@ class Storage:
         not the snapshot at `index`, and OSError if the disk is full; nothing has changed in both cases. Any later
         failure raises FatalError.
         """
-        arrived = self._folder / "snapshot.in"
+        arrived = self._directory / "snapshot.in"
         state = KeyValueState(sessions=self._sessions)
         found, history = read(arrived, state, files=self._files)
         if found != index:
@@ -154,25 +154,25 @@ class Storage:
             self._files.sync(descriptor)
         self.abandon_snapshot()
         self.wal.prepare_reset(frames)
-        waiting = self._folder / f"{_WAITING}{self.wal.next_number}"
+        waiting = self._directory / f"{_WAITING}{self.wal.next_number}"
         try:
             rename_durably(self._files, arrived, waiting)
             self.wal.reset(index, frames)
-            rename_durably(self._files, waiting, self._folder / "snapshot")
+            rename_durably(self._files, waiting, self._directory / "snapshot")
         except OSError as error:
             raise FatalError(f"a snapshot was only partly installed: {error}") from error
         return state, history
 
     def _finish_installation(self) -> None:
         """Complete an interrupted installation if its log was begun. Otherwise remove its snapshot."""
-        for name in self._files.names(self._folder):
+        for name in self._files.names(self._directory):
             if name == f"{_WAITING}{self.wal.base_number}":
-                rename_durably(self._files, self._folder / name, self._folder / "snapshot")
+                rename_durably(self._files, self._directory / name, self._directory / "snapshot")
             elif name.startswith(_WAITING):
-                self._files.unlink(self._folder / name)
+                self._files.unlink(self._directory / name)
 
     def close(self) -> None:
-        """Close the files and unlock the folder."""
+        """Close the files and unlock the directory."""
         self.abandon_snapshot()
         self.wal.close()
         self.meta_file.close()
@@ -210,7 +210,9 @@ class MetaFile:
             raise CorruptDiskError(f"{path}: neither of its two copies is intact")
         self._seq, data, self._last = max(slots, key=lambda slot: slot[0])
         return Meta(
-            identity=data["identity"], promised=data["promised"], record=record_from_json(data["record"])
+            identity=data["identity"],
+            current_epoch=data["current_epoch"],
+            record=record_from_json(data["record"]),
         )
 
     def _slot(self, number: int) -> tuple[int, dict[str, Any]] | None:
@@ -228,7 +230,11 @@ class MetaFile:
         """Store `meta`, and return once it is durable."""
         self._seq += 1
         body = json.dumps(
-            {"identity": meta.identity, "promised": meta.promised, "record": record_to_json(meta.record)}
+            {
+                "identity": meta.identity,
+                "current_epoch": meta.current_epoch,
+                "record": record_to_json(meta.record),
+            }
         ).encode()
         if len(body) > SLOT_BYTES - _META_HEAD.size:
             raise ProtocolError(f"a record of {len(body)} bytes is too large to keep")
@@ -253,10 +259,10 @@ class BadSnapshotError(Exception):
 class SnapshotWriter:
     """Writes one snapshot."""
 
-    def __init__(self, folder: Path, index: int, history: Sequence[Range], *, files: Files) -> None:
+    def __init__(self, directory: Path, index: int, history: Sequence[Range], *, files: Files) -> None:
         self._files = files
-        self._path = folder / "snapshot"
-        self._temporary = folder / "snapshot.new"
+        self._path = directory / "snapshot"
+        self._temporary = directory / "snapshot.new"
         self._count = 0
         self._offset = 0
         self._descriptor = files.open(self._temporary, create=True, truncate=True)

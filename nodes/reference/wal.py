@@ -149,21 +149,21 @@ def _intact_frame(data: bytes, offset: int) -> bytes | None:
 class Wal:
     """The open log. Only one thread at a time may change it, but another thread may flush `descriptor`."""
 
-    def __init__(self, folder: Path, *, files: Files, segment_bytes: int) -> None:
-        """Open or create the log in `folder`, and read it into `found`. Raises CorruptDiskError."""
-        self._folder = folder
+    def __init__(self, directory: Path, *, files: Files, segment_bytes: int) -> None:
+        """Open or create the log in `directory`, and read it into `found`. Raises CorruptDiskError."""
+        self._directory = directory
         self._size = segment_bytes
         self._files = files
-        files.make_folder(folder)
-        files.make_folder(folder.parent / "cut")
-        # A killed process may have renamed files without flushing their folders.
-        files.sync_folder(folder)
-        files.sync_folder(folder.parent)
-        self._hint = files.open(folder.parent / "flushed", create=True)
+        files.make_directory(directory)
+        files.make_directory(directory.parent / "cut")
+        # A killed process may have renamed files without flushing their directories.
+        files.sync_directory(directory)
+        files.sync_directory(directory.parent)
+        self._hint = files.open(directory.parent / "flushed", create=True)
         self._segments: list[tuple[Path, int]] = []
         self._current = self._background = -1
         self._retired: list[int] = []
-        self.spare = SpareSegment(folder / "spare", files, segment_bytes)
+        self.spare = SpareSegment(directory / "spare", files, segment_bytes)
         self._offset = 0
         self.base_number: int | None = None
         """The number of the last recovered segment that a `reset` began, or None."""
@@ -258,17 +258,17 @@ class Wal:
         self._set_aside([path for path, _ in old])
 
     def _set_aside(self, paths: list[Path]) -> None:
-        aside = self._folder.parent / "cut"
+        aside = self._directory.parent / "cut"
         for path in paths:
             self._files.rename(path, self._free_name(aside / f"replaced-{path.name}"))
-        self._files.sync_folder(aside)
-        self._files.sync_folder(self._folder)
+        self._files.sync_directory(aside)
+        self._files.sync_directory(self._directory)
 
     def compact(self, upto: int) -> None:
         """Remove the segments that hold no entry after `upto`."""
         while len(self._segments) > 1 and self._segments[1][1] - 1 <= upto:
             self._files.unlink(self._segments.pop(0)[0])
-        self._files.sync_folder(self._folder)
+        self._files.sync_directory(self._directory)
 
     def close(self) -> None:
         """Close the files."""
@@ -285,10 +285,10 @@ class Wal:
         if not frames:
             return
         first, epoch = position(frames[0])
-        folder = self._folder.parent / "cut"
-        path = self._free_name(folder / f"epoch-{epoch}-{first}-{first + len(frames) - 1}.log")
+        directory = self._directory.parent / "cut"
+        path = self._free_name(directory / f"epoch-{epoch}-{first}-{first + len(frames) - 1}.log")
         write_new(self._files, path, b"".join(frames))
-        self._files.sync_folder(folder)
+        self._files.sync_directory(directory)
 
     def _rotate(self, next_index: int, *, first: bytes = b"") -> None:
         """Flush the current segment and continue in a new one."""
@@ -299,14 +299,14 @@ class Wal:
         self.spare.prepare()
         if self._current >= 0:
             self._retired += (self._current, self._background)  # another thread may be flushing the file
-        path = self._folder / f"{number:08}.log"
+        path = self._directory / f"{number:08}.log"
         self._open(self.spare.path)
         head = HEADER.pack(MAGIC, next_index) + first
         self._files.write(self._current, head, 0)
         self._offset = len(head)
         self._files.sync_data(self._current)
         self._files.rename(self.spare.path, path)
-        self._files.sync_folder(self._folder)
+        self._files.sync_directory(self._directory)
         self.spare.ready = False
         self._segments.append((path, next_index))
 
@@ -315,7 +315,7 @@ class Wal:
 
     def _recover(self) -> RecoveredLog:
         files = self._files
-        paths = [self._folder / name for name in files.names(self._folder) if name.endswith(".log")]
+        paths = [self._directory / name for name in files.names(self._directory) if name.endswith(".log")]
         if not paths:
             self._begin(1, number=1)
             return RecoveredLog()

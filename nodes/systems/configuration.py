@@ -18,7 +18,7 @@ from harness.api import (
     ConfigLine,
     Configuration,
     Deployment,
-    Remedy,
+    Fix,
     ServerSetting,
     SettingError,
     SystemConfig,
@@ -42,7 +42,7 @@ RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
 """The failures in which the primary returns without what it had only in its own memory."""
 
 FLUSH_STEP = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
-"""The last step of a remedy that turns flushing on."""
+"""The last step of a fix that turns flushing on."""
 
 WORD = r"[\w.+-]{1,40}"
 """The pattern of a choice."""
@@ -62,7 +62,7 @@ _NEVER_PLAIN = (
 
 
 class Include(Struct, frozen=True):
-    """A line that includes other files. With a `pattern`, `path` is the folder of those files."""
+    """A line that includes other files. With a `pattern`, `path` is the directory of those files."""
 
     path: Path
     origin: str
@@ -88,14 +88,14 @@ class Rule(Struct, frozen=True, kw_only=True):
     unless: tuple[str, ...] = ()
 
 
-def place_rules(*, folders: str, address: str) -> dict[str, Rule]:
+def place_rules(*, directories: str, address: str) -> dict[str, Rule]:
     """Return the rules for the options that say where a server keeps its data, and where it listens."""
     return {
         "memory": Rule(
-            names=folders,
+            names=directories,
             values="/(dev/shm|(var/)?run(?!/media))(/.*)?",
             effect="is in memory, so no flush reaches a disk",
-            way_on="Name a folder on a disk",
+            way_on="Name a directory on a disk",
         ),
         "loopback": Rule(
             names=address,
@@ -320,9 +320,9 @@ class Parameters:
         return lines
 
 
-def parameters_of(remedy: Remedy) -> dict[str, object]:
-    """Return the server's own options among the changes of a remedy."""
-    return {path.partition(".")[2]: value for path, value in remedy.items() if path.startswith("parameters.")}
+def parameters_of(fix: Fix) -> dict[str, object]:
+    """Return the server's own options among the changes of a fix."""
+    return {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("parameters.")}
 
 
 def roles(nodes: Sequence[str], replica: str = "replica") -> str:

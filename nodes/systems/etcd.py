@@ -117,11 +117,11 @@ class EtcdSystem(SystemWithBuild):
         self._parameters = server_parameters(options, _RESERVED)
         self.ports = options.chosen_ports(client=2379, peer=2380)
         election = server_timeout(self._parameters, "election-timeout", unit_s=0.001, default=1000)
-        self.timeouts = (election, Timeout("the longest drawn election time-out", 2 * election.seconds))
+        self.timeouts = (election, Timeout("the longest drawn election timeout", 2 * election.seconds))
         self._formed = False
 
     def contract(self) -> Contract:
-        """Promise the disks of a majority, and linearizable reads."""
+        """Guarantee the disks of a majority, and linearizable reads."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:

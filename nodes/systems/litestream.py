@@ -1,7 +1,7 @@
 """SQLite with Litestream as a system under test (docs/reference/systems.md).
 
-One node has the database. Litestream copies it to a folder that is not on the node's disk, and the node restores
-the database from that folder after a lost disk.
+One node has the database. Litestream copies it to a directory that is not on the node's disk, and the node
+restores the database from that directory after a lost disk.
 """
 
 import json
@@ -89,7 +89,7 @@ class LitestreamSystem(SystemWithBuild):
         return describe_given(self._parameters, presets=sqlite, defaults={"replica.sync-interval": "1s"})
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs, create the database, and choose the folder of the replica."""
+        """Find the programs, create the database, and choose the directory of the replica."""
         machine = self._machine = cluster.machines[self.config.nodes[0]]
         await super().setup(cluster)
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
@@ -97,7 +97,7 @@ class LitestreamSystem(SystemWithBuild):
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)
-        else:  # beside the disk: a lost disk spares the folder, and it is removed with the machine
+        else:  # beside the disk: a lost disk spares the directory, and it is removed with the machine
             self._replica = f"{machine.directory}-replica"
 
     async def start(self, machine: Machine) -> None:

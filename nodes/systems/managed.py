@@ -61,7 +61,7 @@ _POSTGRESQL = _Dialect(
     connect=lambda url, table: postgresql.PostgresClient(url, table=table),
     error=psycopg.Error,
     create_table=postgresql.CREATE_TABLE,
-    # Only a privileged user sees the folder. The timeline is no help: Patroni raises it at a plain restart.
+    # Only a privileged user sees the directory. The timeline is no help: Patroni raises it at a plain restart.
     identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(),"
     " (SELECT ' in ' || setting FROM pg_settings WHERE name = 'data_directory'), '|', started, '|',"
     " extract(epoch FROM clock_timestamp() - started)) FROM pg_postmaster_start_time() AS started"
@@ -99,7 +99,7 @@ class ManagedSystem(api.System):
     name = "managed"
     client_class = SqlClient
     modes = (Mode.ASYNC, Mode.SYNC)
-    timeouts = (api.Timeout("the assumed time-out of the provider", 2.0),)
+    timeouts = (api.Timeout("the assumed timeout of the provider", 2.0),)
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -126,7 +126,7 @@ class ManagedSystem(api.System):
         contract = contract.with_reads(replicas_show_pending_writes=True).with_failover(reconnect_s=None)
         if contract.mode is Mode.ASYNC:
             return contract
-        return replace(contract, promise="on every server that can take over")
+        return replace(contract, guarantee="on every server that can take over")
 
     async def setup(self, cluster: api.Cluster) -> None:
         if cluster.backend != "external":

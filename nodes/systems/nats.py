@@ -59,7 +59,7 @@ DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
 _STREAM_NOT_FOUND = 10059
 _BATCH = 500
 _NO_TIMEOUT_S = 3600.0
-"""The driver demands a time-out, but the caller's own time-out should decide."""
+"""The driver demands a timeout, but the caller's own timeout should decide."""
 
 
 class NatsClient:
@@ -234,12 +234,12 @@ class NatsSystem(SystemWithBuild):
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
-        self.timeouts = (Timeout("the longest drawn election time-out", 9.0),) if count > 1 else ()
+        self.timeouts = (Timeout("the longest drawn election timeout", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
-        """Promise the disks of a majority. Direct gets may be stale."""
+        """Guarantee the disks of a majority. Direct gets may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
         return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 

@@ -19,7 +19,7 @@ from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
-    """Copy the files and folders `wanted` below `code`, and `more`, to the machines that need them."""
+    """Copy the files and directories `wanted` below `code`, and `more`, to the machines that need them."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
         package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)
@@ -36,9 +36,9 @@ def command(machine: Machine, code: str, module: str) -> tuple[list[str], dict[s
 async def _unpack(package: source_code.Package, machine: Machine) -> None:
     assert isinstance(machine, OwnFiles), "other machines run the code in its place"
     archive = f"{machine.software}/code.zip"
-    with Scratch() as folder:
-        (folder / "code.zip").write_bytes(package.data)
-        await machine.put(folder / "code.zip", archive)
+    with Scratch() as directory:
+        (directory / "code.zip").write_bytes(package.data)
+        await machine.put(directory / "code.zip", archive)
     unpack = ("-m", "zipfile", "-e", archive, machine.software)
     await output_of(machine, *interpreter.command(*unpack, imports=Imports.NOTHING, python=machine.python))
 

@@ -26,29 +26,29 @@ def changed(text: str, edit: Edit) -> str:
 
 
 def source_tree(bug: Bug) -> Path:
-    """Return a folder with an edited copy of `nodes`, which is removed at exit. Raises EditError."""
+    """Return a directory with an edited copy of `nodes`, which is removed at exit. Raises EditError."""
     scratch = Scratch()
     # The workers of a process pool skip `atexit` handlers.
     Finalize(None, scratch.close, exitpriority=0)
-    folder = scratch.path
+    directory = scratch.path
     packages = ("mirror", "reference", "systems/sqlite") if bug.name in bugs.BUGS else ("reference",)
     for name in packages:
         copy = shutil.copytree(
-            _NODES / name, folder / "nodes" / name, ignore=shutil.ignore_patterns("__pycache__", "bugs")
+            _NODES / name, directory / "nodes" / name, ignore=shutil.ignore_patterns("__pycache__", "bugs")
         )
         shutil.copy((_NODES / name).parent / "__init__.py", copy.parent)
     for edit in bug.edits:
-        path = folder / "nodes" / packages[0] / edit.module
+        path = directory / "nodes" / packages[0] / edit.module
         if not path.is_file():
             raise EditError(f"{bug.name}: nodes/{packages[0]} has no {edit.module}")
         try:
             path.write_text(changed(path.read_text(), edit))
         except EditError as error:
             raise EditError(f"{bug.name}: {error}") from error
-    return folder
+    return directory
 
 
 @cache
 def code_of(name: str) -> str:
-    """Return the folder for the bug called `name`. The first call creates the folder."""
+    """Return the directory for the bug called `name`. The first call creates the directory."""
     return str(source_tree(bugs.BUGS.get(name) or BUGS[name]))

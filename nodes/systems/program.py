@@ -49,9 +49,9 @@ class _Options(Options, frozen=True, kw_only=True):
     ports: Annotated[dict[str, Any], Meta(description="all TCP ports of a node, by name")]
     timeouts: Annotated[
         dict[str, _Seconds],
-        Meta(description="the seconds of each time-out that changes who leads or acknowledges, by name"),
+        Meta(description="the seconds of each timeout that changes who leads or acknowledges, by name"),
     ]
-    contract: Annotated[dict[str, Any], Meta(description="what the system promises beyond its mode")]
+    contract: Annotated[dict[str, Any], Meta(description="what the system guarantees beyond its mode")]
     requests: Annotated[
         Sequence[str], Meta(description="the optional requests that the client program answers")
     ] = ()
@@ -59,10 +59,10 @@ class _Options(Options, frozen=True, kw_only=True):
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
     disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = System.disk_mb
     key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
-    folder: Annotated[str, Meta(description="where `./` starts; relative to the system's file")] = "."
+    directory: Annotated[str, Meta(description="where `./` starts; relative to the system's file")] = "."
 
 
-class _Promises(Options, frozen=True):
+class _Guarantees(Options, frozen=True):
     """The setting `contract`: arguments of `contract_for`, and fields of `FailoverRules` and `ReadRules`."""
 
     failover: Literal["automatic", "manual"]
@@ -109,7 +109,7 @@ class ProgramSystem(System):
 
     def contract(self) -> Contract:
         try:
-            given = _Promises.read(self._options.contract)
+            given = _Guarantees.read(self._options.contract)
         except SettingError as error:
             raise SettingError(f"contract.{error.field}", str(error), error.allowed) from error
         contract = contract_for(
@@ -248,7 +248,7 @@ class ProgramSystem(System):
             return word
         if isinstance(machine, OwnFiles):
             return f"{machine.software}/{word.replace('../', '__/')}"
-        return str(Path(self._options.folder, word).absolute())
+        return str(Path(self._options.directory, word).absolute())
 
 
 class _Status(NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -58,7 +58,7 @@ from nodes.systems import own_code, planting
 from nodes.systems.own_code import KeptConnections
 
 _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
-"""Alternative pairs of lease and election time-out: fast, almost equal, and slow."""
+"""Alternative pairs of lease and election timeout: fast, almost equal, and slow."""
 
 CLIENTS = (5, 5, 5, 20)
 
@@ -86,7 +86,7 @@ LOW_LIMIT = 0.25
 
 PATIENT = 0.15
 PATIENCE_MS = 2500
-"""The probability and the value of a long time-out, with which clients outwait slow disks and nodes."""
+"""The probability and the value of a long timeout, with which clients outwait slow disks and nodes."""
 
 
 def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
@@ -225,10 +225,10 @@ class _OtherOptions(PortOptions, frozen=True):
         bool,
         Meta(description="whether clients retry an operation of unknown outcome; the store applies it once"),
     ] = True
-    timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="the time-out of each operation")] = 900
+    timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="the timeout of each operation")] = 900
     code: Annotated[
         str | None,
-        Meta(description="a folder with a changed nodes/reference, which nodes and clients then run"),
+        Meta(description="a directory with a changed nodes/reference, which nodes and clients then run"),
     ] = None
     bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
 
@@ -249,7 +249,7 @@ class ReferenceSystem(System):
     name = "reference"
     switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
-    examples = Path(__file__).with_name("textbook")
+    examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
     controls = (Control("primary-destroyed", Mode.ASYNC), Control("primary-isolated", Mode.ASYNC))
     unsafe_settings = ("code",)
@@ -315,7 +315,7 @@ class ReferenceSystem(System):
         deadline = loop.time() + FORM_S
         while True:
             try:
-                # Wait long for the answer: after a time-out, the node would refuse a second bootstrap.
+                # Wait long for the answer: after a timeout, the node would refuse a second bootstrap.
                 await self._order(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
             except (NodeError, OperationFailed) as error:
                 if loop.time() > deadline:
@@ -380,11 +380,11 @@ class ReferenceSystem(System):
             raise ValueError(f"an incomplete report: {error}") from error
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
-        """Return the folder of truncated entries."""
+        """Return the directory of truncated entries."""
         return (f"{machine.directory}/store/cut",)
 
     def _timeouts(self) -> tuple[Timeout, ...]:
-        """Return the store's time-outs. An isolated primary steps down after lease plus election."""
+        """Return the store's timeouts. An isolated primary steps down after lease plus election."""
         lease, election, *others = (
             Timeout(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
             for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")

@@ -27,16 +27,16 @@ from harness.api import System, sharing
 from harness.api.machine import Check, Cluster, Machine, OwnFiles
 from harness.api.servers import ServerOptions, output_of
 from harness.api.system import ServerOrigin
-from harness.errors import AckedError, FolderError, MissingError, NodeError, SettingError
+from harness.errors import AckedError, DirectoryError, MissingError, NodeError, SettingError
 from harness.history import json_lines
 from harness.installation import acked_command
 from nodes.agent.linux.programs import search_path
 
-FOLDER_VARIABLE = "ACKED_RELEASES"
+DIRECTORY_VARIABLE = "ACKED_RELEASES"
 RECORD = "release.json"
 VERSION = re.compile(r"[0-9]+(\.[0-9]+){1,2}")
 
-_SHARED_FOLDER = Path("/var/cache/acked/releases")
+_SHARED_DIRECTORY = Path("/var/cache/acked/releases")
 """Where root installs releases. A server that gives up root could not read them in root's home."""
 
 _UNPACK_S = 900.0
@@ -55,18 +55,18 @@ grep -qxF -e "$path (enforce)" -e "${path##*/} (enforce)" /sys/kernel/security/a
 
 
 class Release(Struct, frozen=True, kw_only=True):
-    """The file RECORD in the folder of a release: the package that it came from, and where it was installed."""
+    """The file RECORD in the directory of a release: the package that it came from, and where it was installed."""
 
     package: str
     sha256: str
-    folder: str
+    directory: str
 
 
 class ReleaseOptions(ServerOptions, frozen=True):
     """The settings of a server whose build the user may choose. `Build` checks them."""
 
     version: Annotated[Any, Meta(description="an installed release, in quotes")] = None
-    build: Annotated[Any, Meta(description="the folder of your own build")] = None
+    build: Annotated[Any, Meta(description="the directory of your own build")] = None
     upgrade_to: Annotated[
         Any, Meta(description="the installed release with which a stopped node returns")
     ] = None
@@ -80,23 +80,23 @@ class Build:
     """
 
     def __init__(self, system: str, settings: Mapping[str, Any]) -> None:
-        version, folder = settings.get("version"), settings.get("build")
-        if version is not None and folder is not None:
+        version, directory = settings.get("version"), settings.get("build")
+        if version is not None and directory is not None:
             raise SettingError("build", "set either version or build, not both")
         self.upgrade_to: str | None = settings.get("upgrade_to")
         for name, value in (("version", version), ("upgrade_to", self.upgrade_to)):
             if value is not None and system not in INSTALLABLE:
-                way = ": set build to a folder" * (name == "version")
+                way = ": set build to a directory" * (name == "version")
                 raise SettingError(name, f"Acked can't install releases of {system}{way}")
             if value is not None and not (isinstance(value, str) and VERSION.fullmatch(value)):
                 raise SettingError(name, f'{name} is a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
             raise SettingError("upgrade_to", f"the nodes begin with {version} already")
         # The slash marks the setting as code, which a recorded run may only name with --trust.
-        if folder is not None and not (isinstance(folder, str) and "/" in folder):
-            raise SettingError("build", f"build is a path with a slash, such as ./out, not {folder!r}")
+        if directory is not None and not (isinstance(directory, str) and "/" in directory):
+            raise SettingError("build", f"build is a path with a slash, such as ./out, not {directory!r}")
         self._system = system
-        self._own_folder: str | None = folder
+        self._own_directory: str | None = directory
         self._remote_name = f"{system}-{version}" if version else system
         self._upgrade = Build(system, {"version": self.upgrade_to}) if self.upgrade_to else None
         self._upgraded: set[str] = set()
@@ -105,7 +105,7 @@ class Build:
         self._servers: dict[str, tuple[Machine, str]] = {}
         # Look now. Once an ordinary user's run is in its user namespace, root and strangers have the same id.
         self._release: Release | AckedError | None = None
-        spare = [] if version or folder or SOURCES[system].debian else _versions(system)
+        spare = [] if version or directory or SOURCES[system].debian else _versions(system)
         spare = [each for each in spare if each != self.upgrade_to]
         self._spare = _look_up(system, spare[-1]) if spare else None
         if version is not None:
@@ -121,7 +121,7 @@ class Build:
 
         Raises MissingError with the command that installs what is missing.
         """
-        if (folder := self._folder()) is None:
+        if (directory := self._directory()) is None:
             found = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
             path = found.stdout.decode().strip() or name
             if why := await self._why_unusable(machine, name, path):
@@ -131,10 +131,12 @@ class Build:
                 return await self.program(machine, name)
         else:
             name = PurePosixPath(name).name
-            matches = (each for place in ("bin/", "", "lib/") for each in sorted(folder.glob(place + name)))
+            matches = (
+                each for place in ("bin/", "", "lib/") for each in sorted(directory.glob(place + name))
+            )
             if (file := next(filter(Path.is_file, matches), None)) is None:
-                raise MissingError(f"there is no {name} in {folder}, nor in its bin or lib")
-            path = f"{await self.folder_on(machine)}/{file.relative_to(folder)}"
+                raise MissingError(f"there is no {name} in {directory}, nor in its bin or lib")
+            path = f"{await self.directory_on(machine)}/{file.relative_to(directory)}"
         self._servers.setdefault(machine.name, (machine, path))
         self._paths[machine.name, PurePosixPath(name).name] = path
         if self._upgrade:
@@ -151,22 +153,22 @@ class Build:
         build = self._upgrade if self._upgrade and machine.name in self._upgraded else self
         return build._paths[machine.name, name]
 
-    async def folder_on(self, machine: Machine) -> str | None:
-        """Return the folder of the build on a machine; None without `version` and `build`."""
-        folder = self._folder()
-        if folder is None:
+    async def directory_on(self, machine: Machine) -> str | None:
+        """Return the directory of the build on a machine; None without `version` and `build`."""
+        directory = self._directory()
+        if directory is None:
             return None
-        if not folder.is_dir():
-            raise MissingError(f"{folder} is not a folder")
+        if not directory.is_dir():
+            raise MissingError(f"{directory} is not a directory")
         if not isinstance(machine, OwnFiles):
-            if hiding := host.find_hiding_folder(folder):
+            if hiding := host.find_hiding_directory(directory):
                 raise MissingError(
-                    f"{machine.name} can't see {folder}, because it has its own {hiding}: move it elsewhere"
+                    f"{machine.name} can't see {directory}, because it has its own {hiding}: move it elsewhere"
                 )
-            return str(folder)
+            return str(directory)
         remote = f"{machine.software}/{self._remote_name}"
         if machine.name not in self._copied_to:
-            await _copy(folder, machine, remote)
+            await _copy(directory, machine, remote)
             self._copied_to.add(machine.name)
         return remote
 
@@ -182,8 +184,8 @@ class Build:
         origin = partial(ServerOrigin, program=path, sha256=sha256)
         if isinstance(self._release, Release):
             return origin(source=self._release.package, package_sha256=self._release.sha256)
-        if self._own_folder is not None:
-            return origin(source=f"the build in {self._folder()}")
+        if self._own_directory is not None:
+            return origin(source=f"the build in {self._directory()}")
         package = (await machine.run(["sh", "-c", _PACKAGE_SCRIPT, "sh", path])).stdout.decode(
             errors="replace"
         )
@@ -198,7 +200,7 @@ class Build:
         machine, path = self._servers[node]
         said = (await machine.run([path, "--version"])).stdout.decode(errors="replace")
         version = VERSION.search(said.replace(path, ""))
-        way = "install that version in a folder, and add `--set settings.build=/FOLDER`"
+        way = "install that version in a directory, and add `--set settings.build=/DIRECTORY`"
         if self._system in INSTALLABLE:
             way = (
                 f"""{how_to_install(self._system, "VERSION")}, and add `--set 'settings.version="VERSION"'`"""
@@ -213,9 +215,9 @@ class Build:
         ):
             return f"{machine.name} has no {name}: {install}"
         if (await machine.run(["sh", "-c", _CONFINED_SCRIPT, "sh", path])).returncode == 0:
-            copy = "copy the server's programs into a folder, and name it in settings.build"
-            remedy = copy if SOURCES[self._system].debian else install
-            return f"{machine.name}: AppArmor keeps {path} out of Acked's data folder: {remedy}"
+            copy = "copy the server's programs into a directory, and name it in settings.build"
+            fix = copy if SOURCES[self._system].debian else install
+            return f"{machine.name}: AppArmor keeps {path} out of Acked's data directory: {fix}"
         return None
 
     async def _is_namesake(self, machine: Machine, path: str) -> bool:
@@ -223,12 +225,12 @@ class Build:
             return False
         return (await output_of(machine, "realpath", path)).endswith(f"/{namesake}\n".encode())
 
-    def _folder(self) -> Path | None:
+    def _directory(self) -> Path | None:
         if isinstance(self._release, AckedError):
             raise self._release
         if self._release is not None:
-            return Path(self._release.folder)
-        return None if self._own_folder is None else Path(self._own_folder).expanduser().resolve()
+            return Path(self._release.directory)
+        return None if self._own_directory is None else Path(self._own_directory).expanduser().resolve()
 
 
 class SystemWithBuild(System):
@@ -255,40 +257,43 @@ class SystemWithBuild(System):
 
 
 def installed(system: str, version: str) -> Release | None:
-    """Return a release, or None if it is not installed. Raises FolderError if the release must not be used."""
+    """Return a release, or None if it is not installed. Raises DirectoryError if the release must not be used."""
     for root in roots():
-        folder = root / f"{system}-{version}"
-        if os.access(folder / RECORD, os.R_OK):
-            for way in dict.fromkeys((folder, folder.resolve())):
+        directory = root / f"{system}-{version}"
+        if os.access(directory / RECORD, os.R_OK):
+            for way in dict.fromkeys((directory, directory.resolve())):
                 refuse_changeable(way)
-            release = json_lines.read_record(folder / RECORD, Release)
-            if Path(release.folder) != folder:  # conda-forge's programs contain the path of their folder
-                raise FolderError(
-                    f"{folder} was moved from {release.folder}: remove it, and install it again"
+            release = json_lines.read_record(directory / RECORD, Release)
+            if (
+                Path(release.directory) != directory
+            ):  # conda-forge's programs contain the path of their directory
+                raise DirectoryError(
+                    f"{directory} was moved from {release.directory}: remove it, and install it again"
                 )
             return release
     return None
 
 
 def roots() -> tuple[Path, ...]:
-    """Return the folders that may hold releases. New releases go into the first."""
-    if chosen := os.environ.get(FOLDER_VARIABLE):
+    """Return the directories that may hold releases. New releases go into the first."""
+    if chosen := os.environ.get(DIRECTORY_VARIABLE):
         return (Path(os.path.realpath(chosen)),)
     own = Path(os.path.expanduser(os.environ.get("XDG_CACHE_HOME") or "~/.cache"), "acked/releases")  # noqa: PTH111
-    order = (_SHARED_FOLDER, own) if os.geteuid() == 0 else (own, _SHARED_FOLDER)
+    order = (_SHARED_DIRECTORY, own) if os.geteuid() == 0 else (own, _SHARED_DIRECTORY)
     return tuple(Path(os.path.realpath(root)) for root in order)
 
 
-def refuse_changeable(folder: Path) -> None:
-    """Raise FolderError if another user than root could change or replace anything in the folder of a release."""
-    owners, above = {os.geteuid(), Path("/").stat().st_uid}, folder.parents[1:]
-    for path in filter(os.path.lexists, (*reversed(folder.parents), folder, *folder.rglob("*"))):
+def refuse_changeable(directory: Path) -> None:
+    """Raise DirectoryError if another user than root could change or replace anything in the directory of a release."""
+    owners, above = {os.geteuid(), Path("/").stat().st_uid}, directory.parents[1:]
+    for path in filter(os.path.lexists, (*reversed(directory.parents), directory, *directory.rglob("*"))):
         found = path.lstat()
         harmless = stat.S_ISLNK(found.st_mode) or (path in above and found.st_mode & stat.S_ISVTX)
         if found.st_uid not in owners or (found.st_mode & 0o022 and not harmless):
-            raise FolderError(
+            raise DirectoryError(
                 f"another user can change {path}, so Acked runs no server from there: "
-                f"take that right away (chmod go-w), or set {FOLDER_VARIABLE} to a folder that only you can change"
+                f"take that right away (chmod go-w), or set {DIRECTORY_VARIABLE} to a directory "
+                f"that only you can change"
             )
 
 
@@ -307,7 +312,7 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
     for name in (system, *ALSO_NEEDED.get(system, ())) if system in SOURCES else ():
         source = SOURCES[name]
         program = source.programs[0]
-        packaged = glob.glob(f"{source.debian_folder}/{program}") if source.debian_folder else []  # noqa: PTH207
+        packaged = glob.glob(f"{source.debian_directory}/{program}") if source.debian_directory else []  # noqa: PTH207
         own = max(packaged, default=None) or shutil.which(program, path=search_path())
         own = None if own and Path(own).resolve().name == source.namesake else own
         versions = _versions(name) if name == system else []
@@ -331,7 +336,7 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
 
 
 def _versions(system: str) -> list[str]:
-    """Return the versions that have a folder among the releases, the newest last."""
+    """Return the versions that have a directory among the releases, the newest last."""
     patterns = (f"{glob.escape(str(root))}/{system}-*" for root in roots())
     found = {path.rpartition("-")[2] for each in patterns for path in glob.glob(each)}  # noqa: PTH207
     return sorted(filter(VERSION.fullmatch, found), key=lambda each: [*map(int, each.split("."))])
@@ -346,30 +351,30 @@ def _look_up(system: str, version: str) -> Release | AckedError:
         return error
 
 
-async def _copy(folder: Path, machine: Machine, remote: str) -> None:
+async def _copy(directory: Path, machine: Machine, remote: str) -> None:
     archive = f"{remote}.tar"
     with tempfile.NamedTemporaryFile() as packed:
-        await asyncio.to_thread(_pack, folder, packed.name, remote)
+        await asyncio.to_thread(_pack, directory, packed.name, remote)
         await machine.put(Path(packed.name), archive)
     await output_of(machine, "mkdir", "-p", remote)
     options = ("--no-same-owner", "--same-permissions", f"--file={archive}", f"--directory={remote}")
     done = await machine.run(["tar", "--extract", *options], timeout_s=_UNPACK_S)
     if done.returncode != 0:
         reason = done.stderr.decode(errors="replace").strip()
-        raise NodeError(f"{machine.name} can't unpack {folder}: {reason}")
+        raise NodeError(f"{machine.name} can't unpack {directory}: {reason}")
     await output_of(machine, "rm", archive)
 
 
-def _pack(folder: Path, archive: str, remote: str) -> None:
+def _pack(directory: Path, archive: str, remote: str) -> None:
     """Write a tar file of a build that every user can run once it is unpacked at `remote`."""
-    from_conda = (folder / "conda-meta").is_dir()
+    from_conda = (directory / "conda-meta").is_dir()
     with tarfile.open(archive, "w") as tar:
-        for path in (folder, *sorted(folder.rglob("*"))):
-            if (member := tar.gettarinfo(path, str(path.relative_to(folder)))) is None:
+        for path in (directory, *sorted(directory.rglob("*"))):
+            if (member := tar.gettarinfo(path, str(path.relative_to(directory)))) is None:
                 continue  # a socket
             data = path.read_bytes() if member.isfile() else b""
             if from_conda:
-                data = _relocate(data, bytes(folder), os.fsencode(remote))
+                data = _relocate(data, bytes(directory), os.fsencode(remote))
             member.mode, member.size = public_mode(member.mode), len(data)
             tar.addfile(member, io.BytesIO(data))
 
@@ -390,8 +395,8 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     programs: tuple[str, ...]
     """The programs that a release must have, the server first."""
     debian: str | None = None
-    debian_folder: str | None = None
-    """A pattern for the folder in which Debian keeps the server, if that is not on the PATH."""
+    debian_directory: str | None = None
+    """A pattern for the directory in which Debian keeps the server, if that is not on the PATH."""
     conda: str | None = None
     wheel: str | None = None
     pins: Mapping[str, tuple[str, ...]] = {}
@@ -454,14 +459,14 @@ SOURCES = {
     "postgresql": ServerSource(
         programs=("postgres", "initdb"),
         debian="postgresql",
-        debian_folder="/usr/lib/postgresql/*/bin",
+        debian_directory="/usr/lib/postgresql/*/bin",
         conda="postgresql",
     ),
     "redis": ServerSource(programs=("redis-server",), debian="redis-server"),
     "sqlite": ServerSource(programs=("sqlite3",), debian="sqlite3"),
     "valkey": ServerSource(programs=("valkey-server",), conda="valkey-server", suggested="9.1.0"),
     "zookeeper": ServerSource(
-        programs=("zookeeper.jar",), debian="zookeeper", debian_folder="/usr/share/java"
+        programs=("zookeeper.jar",), debian="zookeeper", debian_directory="/usr/share/java"
     ),
 }
 

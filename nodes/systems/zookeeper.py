@@ -134,7 +134,7 @@ class ZooKeeperSystem(SystemWithBuild):
         self._commands: dict[str, list[str]] = {}
 
     def contract(self) -> Contract:
-        """Promise the disks of a majority. Reads may be stale, even after `sync`."""
+        """Guarantee the disks of a majority. Reads may be stale, even after `sync`."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
@@ -144,10 +144,10 @@ class ZooKeeperSystem(SystemWithBuild):
     async def setup(self, cluster: Cluster) -> None:
         """Find the server on each machine: Debian's, or the jars in `lib/` of the user's build."""
         for node, machine in cluster.machines.items():
-            folder = await self._build.folder_on(machine)
-            await self._build.program(machine, "zookeeper-[0-9]*.jar" if folder else _DEBIAN_JARS[0])
+            directory = await self._build.directory_on(machine)
+            await self._build.program(machine, "zookeeper-[0-9]*.jar" if directory else _DEBIAN_JARS[0])
             java = await Build("java", {}).program(machine, "java")
-            jars = (f"{folder}/lib/*", f"{folder}/conf") if folder else _DEBIAN_JARS
+            jars = (f"{directory}/lib/*", f"{directory}/conf") if directory else _DEBIAN_JARS
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
             self._commands[node] = [java, *_JVM, "-cp", ":".join(jars), main]
 

@@ -27,7 +27,7 @@ from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
-from harness.api.injection import Effect, Episode, Proof, Stall
+from harness.api.injection import Effect, Evidence, Injection, Stall
 from harness.history.history import Invocation, Origin, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
@@ -96,15 +96,15 @@ def reports(path: Path, count: int) -> Iterator[NodeEvent]:
                 yield Stored(node=node, at_ns=at_ns, epoch=epoch, first=first, last=last, medium=Medium.DISK)
 
 
-def kills(count: int) -> list[Episode]:
+def kills(count: int) -> list[Injection]:
     """Return a hundred kills of a replica, spread over the run."""
     every_ns = count * STEP_NS // 100
     kill = partial(
-        Episode,
+        Injection,
         fault="kill",
         targets=("n3",),
         effects=(Effect.KILLED,),
-        injected=(Proof(what="gone", shown=True),),
+        injected=(Evidence(what="gone", shown=True),),
     )
     return [
         kill(id=id_, from_ns=at_ns, injected_ns=at_ns, healing_ns=at_ns + STEP_NS, until_ns=at_ns + STEP_NS)
@@ -117,20 +117,20 @@ def judge(path: Path, count: int, name: str) -> None:
         contract=contract_for(Mode.ASYNC, NODES),
         history=read_recorded(path),
         workload=append({}),
-        episodes=(),
+        injections=(),
         events=sorted(reports(path, count), key=lambda event: event.at_ns),
         reports=True,
-        survivor="n2",
+        final_primary="n2",
         settled=True,
         recovered=True,
         stopped_ns=(count + 500) * STEP_NS,
     )
     if name == "Blind":
-        run = replace(run, reports=False, events=(), episodes=kills(count))
+        run = replace(run, reports=False, events=(), injections=kills(count))
     if name == "Stalled":
-        stalled = (Proof(what="stalled", shown=True, node="n3", stall=Stall(for_ns=100 * STEP_NS)),)
+        stalled = (Evidence(what="stalled", shown=True, node="n3", stall=Stall(for_ns=100 * STEP_NS)),)
         stalls = [replace(each, effects=(), injected=stalled) for each in kills(count)]
-        run = replace(run, reports=False, events=(), episodes=stalls)
+        run = replace(run, reports=False, events=(), injections=stalls)
     loaded_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     checker = next(
         kind
@@ -153,8 +153,8 @@ def main() -> None:
         judge(Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
         return
     count = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "history.jsonl"
         write_history(path, count)
         print(f"{count:,} operations, history {path.stat().st_size / 1e6:.0f} MB")
         for name in (*(kind.__name__ for kind in CHECKERS), "Blind", "Stalled"):

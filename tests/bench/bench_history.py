@@ -20,8 +20,8 @@ def peak_mb() -> float:
 
 def main() -> None:
     count = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "history.jsonl"
         began = time.perf_counter()
         with Spool() as spool:
             recorder = Recorder(spool.open(path), Origin.now())

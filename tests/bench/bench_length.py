@@ -2,7 +2,7 @@
 
     python -m tests.bench.bench_length SHORT_RUN LONG_RUN
 
-Takes the folders of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Judges each
+Takes the directories of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Judges each
 run and renders its page in a new process, as `acked run` does at its end. Prints the peak memory and the CPU time,
 and their slopes between the two runs. The memory should grow by about 2 KB a write.
 """
@@ -18,14 +18,14 @@ from harness.history.record.recording import Recording
 from harness.report import run_page
 
 
-def measure(folder: Path) -> tuple[int, int, float]:
+def measure(directory: Path) -> tuple[int, int, float]:
     """Return the acknowledged writes of a run, the peak memory in bytes, and the CPU time in seconds."""
-    recording = Recording(folder)
+    recording = Recording(directory)
     result = run_analysis.analyse(recording)
     page = run_page.render_run(run_page.load(recording))
     peak_bytes, cpu_s = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024, time.process_time()
     print(
-        f"{folder}: {result.verdict}, {result.acknowledged:,} writes, {result.lost} lost; "
+        f"{directory}: {result.verdict}, {result.acknowledged:,} writes, {result.lost} lost; "
         f"{peak_bytes / 1e6:.0f} MB, {cpu_s:.1f} s of CPU, page {len(page) / 1e6:.1f} MB",
         flush=True,
     )

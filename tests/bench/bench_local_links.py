@@ -45,8 +45,8 @@ print(f"median {trips[len(trips) // 2]:6.2f} ms, p99 {trips[len(trips) * 99 // 1
 """
 
 
-async def main(folder: Path) -> None:
-    cluster, ready = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=folder)), asyncio.Event()
+async def main(directory: Path) -> None:
+    cluster, ready = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=directory)), asyncio.Event()
     n1, n2 = cluster.machines.values()
 
     async def measure(what: str) -> None:

@@ -30,9 +30,9 @@ class Times:
         self.taken[what].append((time.perf_counter() - started) * 1000)
 
 
-async def one_round(times: Times, machines: int, folder: Path) -> None:
+async def one_round(times: Times, machines: int, directory: Path) -> None:
     names = tuple(f"n{index}" for index in range(1, machines + 1))
-    cluster = LocalCluster(ClusterConfig(names=names, folder=folder))
+    cluster = LocalCluster(ClusterConfig(names=names, directory=directory))
     await times.of("up", cluster.up())
     n1 = cluster.machines["n1"]
     await times.of("run a command", n1.run(["true"]))
@@ -54,9 +54,9 @@ async def one_round(times: Times, machines: int, folder: Path) -> None:
 
 async def main(machines: int, rounds: int) -> None:
     times = Times()
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for number in range(rounds):
-            await one_round(times, machines, Path(folder) / str(number))
+            await one_round(times, machines, Path(directory) / str(number))
     print(f"{machines} machines, median of {rounds}:")
     for what, taken in times.taken.items():
         print(f"{what:20} {statistics.median(taken):8.1f} ms")

@@ -37,7 +37,7 @@ print(time.perf_counter() - began_s, written() - before)
 """
 
 Load = Callable[[Pair, Path], tuple[float, int, int]]
-"""Commits in a folder. Returns the seconds, the bytes that the database wrote, and those that the mirror sent."""
+"""Commits in a directory. Returns the seconds, the bytes that the database wrote, and those that the mirror sent."""
 
 
 def sent() -> int:
@@ -49,22 +49,24 @@ def figure(pid: int | str, file: str, name: str) -> int:
     return int(re.findall(rf"{name}:\s*(\d+)", Path(f"/proc/{pid}/{file}").read_text())[0])
 
 
-def inside(pair: Pair, folder: Path, *argv: str) -> list[str]:
-    return ["nsenter", f"--target={pair.processes[A].pid}", "--mount", "env", f"--chdir={folder}", *argv]
+def inside(pair: Pair, directory: Path, *argv: str) -> list[str]:
+    return ["nsenter", f"--target={pair.processes[A].pid}", "--mount", "env", f"--chdir={directory}", *argv]
 
 
-def sqlite(journal: str, pair: Pair, folder: Path) -> tuple[float, int, int]:
+def sqlite(journal: str, pair: Pair, directory: Path) -> tuple[float, int, int]:
     before = sent()
     seconds, written = subprocess.check_output(
-        inside(pair, folder, sys.executable, "-c", SQLITE, journal, str(COMMITS))
+        inside(pair, directory, sys.executable, "-c", SQLITE, journal, str(COMMITS))
     ).split()
     return float(seconds), int(written), sent() - before
 
 
-def postgresql(pair: Pair, folder: Path) -> tuple[float, int, int]:
+def postgresql(pair: Pair, directory: Path) -> tuple[float, int, int]:
     programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
-    user = partial(inside, pair, folder, "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups")
-    subprocess.run(inside(pair, folder, "install", "-d", "-o", "postgres", "pg"), check=True)
+    user = partial(
+        inside, pair, directory, "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"
+    )
+    subprocess.run(inside(pair, directory, "install", "-d", "-o", "postgres", "pg"), check=True)
     subprocess.run(user(f"{programs}/initdb", "-A", "trust", "pg"), check=True, capture_output=True)
     argv = user(f"{programs}/postgres", "-D", "pg", "-h", "", "-k", "/tmp", "-p", str(pair.port))
     with subprocess.Popen(argv, stderr=subprocess.DEVNULL) as server, contextlib.ExitStack() as stack:
@@ -83,15 +85,15 @@ def postgresql(pair: Pair, folder: Path) -> tuple[float, int, int]:
 
 
 def databases(pair: Pair) -> None:
-    (plain := pair.folder / "plain").mkdir()
+    (plain := pair.directory / "plain").mkdir()
     loads: dict[str, Load] = {
         "SQLite, WAL": partial(sqlite, "wal"),
         "SQLite, rollback journal": partial(sqlite, "delete"),
         "PostgreSQL": postgresql,
     }
     for name, load in loads.items():
-        plain_s, (seconds, written, size) = load(pair, plain)[0], load(pair, pair.folder / A / "mount")
-        rates = f"{COMMITS / seconds:.0f} commits/s, {plain_s / seconds:.2f} of a plain folder's"
+        plain_s, (seconds, written, size) = load(pair, plain)[0], load(pair, pair.directory / A / "mount")
+        rates = f"{COMMITS / seconds:.0f} commits/s, {plain_s / seconds:.2f} of a plain directory's"
         print(f"{name}: {rates}; sent {size / written:.3f} times what it wrote")
 
 
@@ -118,7 +120,7 @@ def large_file(pair: Pair) -> None:
         print(f"resynchronising 1 GB, {what}: {time.perf_counter() - began_s:.1f} s")
 
 
-def latency(folder: Path, mode: str) -> None:
+def latency(directory: Path, mode: str) -> None:
     steps = [
         {
             "flaky": {"delay_ms": delay_ms},
@@ -138,9 +140,9 @@ def latency(folder: Path, mode: str) -> None:
     }
     argv, medians = [sys.executable, "-m", "harness", "run", "latency.yaml"], []
     for changes in ({"time_limit_s": 3}, {"faults": steps}):
-        (folder / "latency.yaml").write_text(json.dumps(scenario | changes))
-        subprocess.run(argv, cwd=folder, capture_output=True, check=True)
-        result = json.loads((folder / "runs/latest/results.json").read_text())
+        (directory / "latency.yaml").write_text(json.dumps(scenario | changes))
+        subprocess.run(argv, cwd=directory, capture_output=True, check=True)
+        result = json.loads((directory / "runs/latest/results.json").read_text())
         medians += [each["latency"]["p50"] * 1000 for each in result["stretches"] or [result]]
     print(
         f"{mode}: median commit at round trips of 0, 2 and 20 ms: {', '.join(f'{ms:.1f}' for ms in medians)} ms"
@@ -149,13 +151,13 @@ def latency(folder: Path, mode: str) -> None:
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
-        (folder := Path(name)).chmod(0o755)
-        with running(folder) as pair:
+        (directory := Path(name)).chmod(0o755)
+        with running(directory) as pair:
             pair.mount(A)
             databases(pair)
             large_file(pair)
         for mode in ("async", "semi_sync_memory", "sync"):
-            latency(folder, mode)
+            latency(directory, mode)
 
 
 if __name__ == "__main__":

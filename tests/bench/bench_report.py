@@ -1,9 +1,9 @@
 """How large and how fast the page of a million operations is for a failed run.
 
-    python -m tests.bench.bench_report [OPERATIONS [FOLDER]]
+    python -m tests.bench.bench_report [OPERATIONS [DIRECTORY]]
 
 The goals are 5 MB, 20 s to make the page and 3 s to open it. The run is a simulated run with a planted bug, whose
-history, reports and faults are repeated with new times. A FOLDER keeps the inputs and the pages.
+history, reports and faults are repeated with new times. A DIRECTORY keeps the inputs and the pages.
 """
 
 import random
@@ -75,17 +75,17 @@ def repeated(lines: bytes, rounds: int, ids: int) -> bytes:
 
 def make_run(run: Path, operations: int) -> None:
     run.with_suffix(".yaml").write_text(SCENARIO)
-    argv = [sys.executable, "-m", "harness", "run", run.with_suffix(".yaml"), "--folder", run]
+    argv = [sys.executable, "-m", "harness", "run", run.with_suffix(".yaml"), "--directory", run]
     assert subprocess.run(argv, capture_output=True, check=False).returncode == 1
     header, lines = (run / "history.jsonl").read_bytes().split(b"\n", 1)
     calls = lines.count(b'"call":')
     rounds = -(-operations // calls)
     (run / "history.jsonl").write_bytes(header + b"\n" + repeated(lines, rounds, calls))
-    for path in (run / "episodes.jsonl", *(run / "evidence").iterdir()):
+    for path in (run / "injections.jsonl", *(run / "evidence").iterdir()):
         path.write_bytes(repeated(path.read_bytes(), rounds, 2))
     result = msgspec.json.decode((run / "results.json").read_bytes())
-    episodes = repeated(msgspec.json.Encoder().encode_lines(result["episodes"]), rounds, 2)
-    result["episodes"] = msgspec.json.Decoder().decode_lines(episodes)
+    injections = repeated(msgspec.json.Encoder().encode_lines(result["injections"]), rounds, 2)
+    result["injections"] = msgspec.json.Decoder().decode_lines(injections)
     (run / "results.json").write_bytes(msgspec.json.encode(result))
 
 
@@ -122,10 +122,10 @@ def measure(name: str, made: str, path: Path) -> None:
 def main() -> None:
     operations = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
     with tempfile.TemporaryDirectory() as scratch:
-        folder = Path(sys.argv[2] if len(sys.argv) > 2 else scratch).resolve()
-        run = folder / "run"
+        directory = Path(sys.argv[2] if len(sys.argv) > 2 else scratch).resolve()
+        run = directory / "run"
         if not run.exists():
-            folder.mkdir(exist_ok=True)
+            directory.mkdir(exist_ok=True)
             make_run(run, operations)
         measure("the page", write_reports(run), run / "report.html")
 

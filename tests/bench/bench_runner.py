@@ -61,7 +61,7 @@ class Limited(NamedTuple):
 
 
 class NoServer:
-    def commands(self, folder: Path) -> list[list[str]]:
+    def commands(self, directory: Path) -> list[list[str]]:
         return [["true"]]
 
     async def empty(self) -> None:
@@ -79,7 +79,7 @@ class Redis:
     def __init__(self, port: int) -> None:
         self._port = port
 
-    def commands(self, folder: Path) -> list[list[str]]:
+    def commands(self, directory: Path) -> list[list[str]]:
         return [["redis-server", "--bind", "127.0.0.1", "--port", str(self._port), "--save", ""]]
 
     async def empty(self) -> None:
@@ -108,11 +108,11 @@ class Postgres:
     def __init__(self, port: int) -> None:
         self._port, self._conninfo = port, f"host=127.0.0.1 port={port} user=postgres"
 
-    def commands(self, folder: Path) -> list[list[str]]:
+    def commands(self, directory: Path) -> list[list[str]]:
         programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
         return [
             [f"{programs}/initdb", "--no-sync", "-Atrust", "-Upostgres", "data"],
-            [f"{programs}/postgres", "-Ddata", "-F", f"-p{self._port}", f"-k{folder}"],
+            [f"{programs}/postgres", "-Ddata", "-F", f"-p{self._port}", f"-k{directory}"],
         ]
 
     async def empty(self) -> None:
@@ -138,15 +138,15 @@ Server = NoServer | Redis | Postgres
 def running(server: Server) -> Iterator[None]:
     user = "nobody" if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        folder.chmod(0o777)
+        directory = Path(name)
+        directory.chmod(0o777)
         options: Any = {
-            "cwd": folder,
+            "cwd": directory,
             "user": user,
             "stdout": subprocess.DEVNULL,
             "stderr": subprocess.STDOUT,
         }
-        *preparations, command = server.commands(folder)
+        *preparations, command = server.commands(directory)
         for each in preparations:
             subprocess.run(each, check=True, **options)
         with subprocess.Popen(command, **options) as process:
@@ -186,17 +186,17 @@ async def client(server: Server, clients: int) -> int:
 
 async def harness(server: Server, clients: int) -> int:
     with tempfile.TemporaryDirectory() as name:
-        folder, workload, clock = Path(name), append({"reads": 0}), Clock(Origin.now())
-        recording = Recording(folder, Scenario(name="bench", mode=Mode.ASYNC))
+        directory, workload, clock = Path(name), append({"reads": 0}), Clock(Origin.now())
+        recording = Recording(directory, Scenario(name="bench", mode=Mode.ASYNC))
         with Spool() as spool:
-            progress = ProgressLog(recording, spool.open(folder / "progress.jsonl"), print)
+            progress = ProgressLog(recording, spool.open(directory / "progress.jsonl"), print)
             progress.on_start(clock, simulated=False)
             run: Any = SimpleNamespace(
                 system=SimpleNamespace(routed_client=lambda _: server.client()),
                 scenario=recording.scenario,
                 workload=workload,
                 mask=recording.mask,
-                recorder=Recorder(spool.open(folder / "history.jsonl"), clock.origin),
+                recorder=Recorder(spool.open(directory / "history.jsonl"), clock.origin),
                 clock=clock,
                 observer=progress,
                 observed=True,
@@ -206,7 +206,7 @@ async def harness(server: Server, clients: int) -> int:
             )
             source = Limited(workload.generator(("n1",), seed=1), WRITES)
             await ClientRunner(source, run=run, workers=clients).run()
-        return (folder / "history.jsonl").read_bytes().count(b'"outcome":"ok"')
+        return (directory / "history.jsonl").read_bytes().count(b'"outcome":"ok"')
 
 
 async def compare(server: Server, clients: int) -> None:

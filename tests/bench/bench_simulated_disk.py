@@ -21,11 +21,11 @@ LOG = Path("/data/log/00000001.log")
 
 
 def segment(view: DiskView) -> int:
-    view.make_folder(LOG.parent)
+    view.make_directory(LOG.parent)
     descriptor = view.open(LOG, create=True)
     view.allocate(descriptor, SEGMENT_BYTES)
     view.sync(descriptor)
-    view.sync_folder(LOG.parent)
+    view.sync_directory(LOG.parent)
     return descriptor
 
 

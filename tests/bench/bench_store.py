@@ -24,8 +24,8 @@ NODES = ("n1", "n2", "n3")
 
 
 async def measure(mode: Mode, clients: int, seconds: float) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = LocalCluster(ClusterConfig(names=NODES, folder=Path(folder)))
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = LocalCluster(ClusterConfig(names=NODES, directory=Path(directory)))
         system = ReferenceSystem(SystemConfig(mode=mode, nodes=NODES, settings={"retries": False}, seed=0))
         await cluster.up()
         try:

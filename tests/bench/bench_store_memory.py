@@ -21,8 +21,8 @@ from tests.bench.bench_store import NODES, used
 
 
 async def measure(seconds: float, keys: int, value_bytes: int) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = LocalCluster(ClusterConfig(names=NODES, folder=Path(folder)))
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = LocalCluster(ClusterConfig(names=NODES, directory=Path(directory)))
         config = SystemConfig(mode=Mode.QUORUM, nodes=NODES, settings={"retries": False}, seed=0)
         system = ReferenceSystem(config)
         await cluster.up()

@@ -35,7 +35,7 @@ def conclusions(run: RecordedRun) -> list[object]:
     found: list[object] = []
     for checker in CHECKERS:
         result = checker.check(run)
-        found += [result.verdict, dict(result.figures)]
+        found += [result.verdict, dict(result.statistics)]
     return found
 
 
@@ -49,15 +49,15 @@ def shift(run: RecordedRun, by_ns: int) -> RecordedRun:
             replace(op, call_ns=later(op.call_ns), return_ns=later(op.return_ns)) for op in run.history
         ),
         events=tuple(replace(event, at_ns=later(event.at_ns)) for event in run.events),
-        episodes=tuple(
+        injections=tuple(
             replace(
-                episode,
+                injection,
                 **{
-                    field: later(getattr(episode, field))
+                    field: later(getattr(injection, field))
                     for field in ("from_ns", "injected_ns", "healing_ns", "until_ns")
                 },
             )
-            for episode in run.episodes
+            for injection in run.injections
         ),
         stopped_ns=run.stopped_ns + by_ns,
     )
@@ -90,11 +90,11 @@ def with_nodes(run: RecordedRun, names: dict[str, str]) -> RecordedRun:
         ),
         history=History.of(replace(op, node=names.get(op.node)) for op in run.history),
         events=tuple(renamed(event) for event in run.events),
-        episodes=tuple(
-            replace(episode, targets=tuple(names[node] for node in episode.targets))
-            for episode in run.episodes
+        injections=tuple(
+            replace(injection, targets=tuple(names[node] for node in injection.targets))
+            for injection in run.injections
         ),
-        survivor=names[run.survivor],
+        final_primary=names[run.final_primary],
     )
 
 
@@ -143,8 +143,8 @@ def test_irrelevant_reports_keep_the_verdicts(mode, seed):
 @given(seed=seeds)
 def test_faults_on_other_machines_keep_the_verdicts(mode, seed):
     run = draw_run(seed, mode)
-    elsewhere = [replace(episode, id=episode.id + 1000, targets=("m1",)) for episode in run.episodes]
-    assert conclusions(replace(run, episodes=(*run.episodes, *elsewhere)))[:2] == conclusions(run)[:2]
+    elsewhere = [replace(injection, id=injection.id + 1000, targets=("m1",)) for injection in run.injections]
+    assert conclusions(replace(run, injections=(*run.injections, *elsewhere)))[:2] == conclusions(run)[:2]
 
 
 @runs

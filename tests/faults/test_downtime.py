@@ -26,12 +26,12 @@ def test_a_fault_takes_the_system_down_and_starts_it_again(make: Callable[..., F
         world, fault = FakeWorld(), make({})
         old = set(world["n1"].running)
         others = set(world["n2"].running)
-        proofs = await fault.inject(world, N1)
-        assert proofs
-        assert all(proof.shown for proof in proofs), proofs
+        evidence_items = await fault.inject(world, N1)
+        assert evidence_items
+        assert all(evidence.shown for evidence in evidence_items), evidence_items
         assert not world["n1"].running
         healed = await fault.heal(world, N1)
-        assert all(proof.shown for proof in healed), healed
+        assert all(evidence.shown for evidence in healed), healed
         assert world["n1"].running
         assert not world["n1"].running & old
         assert world["n1"].calls.count("start") == 1
@@ -52,10 +52,10 @@ def test_only_the_last_fault_to_heal_starts_the_system(
         await one.inject(world, N1)
         await other.inject(world, N1)
         healed = await one.heal(world, N1)
-        assert all(proof.shown for proof in healed), healed
+        assert all(evidence.shown for evidence in healed), healed
         assert "another fault still keeps it down" in healed[-1].what
         assert "start" not in world["n1"].calls
-        assert all(proof.shown for proof in await other.heal(world, N1))
+        assert all(evidence.shown for evidence in await other.heal(world, N1))
         assert world["n1"].calls.count("start") == 1
         assert world["n1"].running
 
@@ -66,8 +66,8 @@ def test_a_kill_that_heals_while_the_power_is_off_does_not_fail() -> None:
     async def scenario() -> None:
         world, kill, power = FakeWorld(), Kill({}), PowerCut({})
         await power.inject(world, N1)
-        (proof,) = await kill.inject(world, N1)
-        assert not proof.shown, "there was nothing to kill"
+        (evidence,) = await kill.inject(world, N1)
+        assert not evidence.shown, "there was nothing to kill"
         (healed,) = await kill.heal(world, N1)
         assert healed.shown
         assert not world["n1"].running
@@ -87,7 +87,7 @@ def test_heal_restores_all_nodes_after_a_failed_injection(make: Callable[..., Fa
         for name in ("n1", "n3"):
             assert not world[name].running, "the others were broken all the same"
         healed = await fault.heal(world, ("n1", "n2", "n3"))
-        assert all(proof.shown for proof in healed), healed
+        assert all(evidence.shown for evidence in healed), healed
         for name in ("n1", "n2", "n3"):
             assert world[name].running
             assert world[name].on
@@ -101,8 +101,8 @@ def test_heal_succeeds_before_any_injection(make: Callable[..., Fault]) -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), make({})
         before = set(world["n1"].running)
-        (proof,) = await fault.heal(world, N1)
-        assert proof.shown
+        (evidence,) = await fault.heal(world, N1)
+        assert evidence.shown
         assert world["n1"].running == before
         assert world["n1"].calls == []
 
@@ -120,7 +120,7 @@ def test_heal_succeeds_after_a_cancelled_injection(make: Callable[..., Fault]) -
         injection.cancel()
         await asyncio.wait([injection])
         healed = await fault.heal(world, ("n1", "n2"))
-        assert all(proof.shown for proof in healed), healed
+        assert all(evidence.shown for evidence in healed), healed
         for name in ("n1", "n2"):
             assert world[name].running
             assert world[name].on
@@ -141,7 +141,7 @@ def test_a_failed_start_is_tried_again(make: Callable[..., Fault]) -> None:
         with pytest.raises(NodeError, match="n1: start failed"):
             await fault.heal(world, N1)
         healed = await fault.heal(world, N1)
-        assert all(proof.shown for proof in healed), healed
+        assert all(evidence.shown for evidence in healed), healed
         assert world["n1"].running
 
     run(scenario)
@@ -155,7 +155,7 @@ def test_a_machine_that_did_not_get_its_power_back_is_tried_again() -> None:
         with pytest.raises(NodeError):
             await fault.heal(world, N1)
         assert not world["n1"].on
-        assert all(proof.shown for proof in await fault.heal(world, N1))
+        assert all(evidence.shown for evidence in await fault.heal(world, N1))
         assert world["n1"].running
 
     run(scenario)
@@ -180,9 +180,9 @@ def test_a_power_cut_that_ended_early_is_noticed() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), PowerCut({})
         await fault.inject(world, N1)
-        assert all(proof.shown for proof in await fault.evidence(world, N1))
+        assert all(evidence.shown for evidence in await fault.evidence(world, N1))
         world["n1"].on = True
-        assert not all(proof.shown for proof in await fault.evidence(world, N1))
+        assert not all(evidence.shown for evidence in await fault.evidence(world, N1))
 
     run(scenario)
 
@@ -202,7 +202,7 @@ def test_a_power_cut_takes_the_memory_that_a_kill_has_left() -> None:
         await kill.inject(world, N1)
         assert await cut.suits(world, "n1")
         assert not await PowerCut({"at": "flush"}).suits(world, "n1"), "it comes to no step any more"
-        assert all(proof.shown for proof in await cut.inject(world, N1))
+        assert all(evidence.shown for evidence in await cut.inject(world, N1))
 
     run(scenario)
 
@@ -216,9 +216,9 @@ def test_the_heal_fails_if_the_system_dies_at_its_start() -> None:
 
         await fault.inject(world, N1)
         world.sut.start = die
-        (proof,) = await fault.heal(world, N1)
-        assert not proof.shown
-        assert proof.what == "nothing runs on n1 after its start"
+        (evidence,) = await fault.heal(world, N1)
+        assert not evidence.shown
+        assert evidence.what == "nothing runs on n1 after its start"
 
     run(scenario)
 
@@ -248,8 +248,8 @@ def test_only_one_fault_at_a_time_traces_a_machine_for_crash_points(monkeypatch:
 
         monkeypatch.setattr(type(world["n1"]), "crash_at", crash_at, raising=False)
         faults = [make({"at": "flush"}) for make in (Kill, PowerCut, Kill)]
-        for (proof,) in await together(fault.inject(world, N1) for fault in faults):
-            assert proof.idle
+        for (evidence,) in await together(fault.inject(world, N1) for fault in faults):
+            assert evidence.idle
 
     run(scenario)
 
@@ -276,8 +276,8 @@ def test_one_fault_at_a_time_replaces_a_disk(monkeypatch: pytest.MonkeyPatch) ->
         monkeypatch.setattr(machine, "wipe", replaced)
         monkeypatch.setattr(machine, "disk_identity", looked_at)
         faults = [DiskLoss({}) for _ in range(4)]
-        for proofs in await together(fault.inject(world, N1) for fault in faults):
-            assert all(proof.shown for proof in proofs), proofs
+        for evidence_items in await together(fault.inject(world, N1) for fault in faults):
+            assert all(evidence.shown for evidence in evidence_items), evidence_items
 
     run(scenario)
 
@@ -291,9 +291,9 @@ def test_a_wipe_that_was_cut_short_is_done_again_at_the_heal() -> None:
         world["n1"].fails.add("wipe")
         with pytest.raises(NodeError, match="n1: wipe failed"):
             await fault.heal(world, N1)
-        assert all(proof.shown for proof in await fault.heal(world, N1))
+        assert all(evidence.shown for evidence in await fault.heal(world, N1))
         assert world["n1"].calls == ["wipe", "wipe", "wipe", "start"]
-        assert all(proof.shown for proof in await fault.heal(world, N1))
+        assert all(evidence.shown for evidence in await fault.heal(world, N1))
         assert world["n1"].calls.count("wipe") == 3, "what is whole is left alone"
 
     run(scenario)

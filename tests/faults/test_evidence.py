@@ -13,7 +13,7 @@ from faults.operator import Promote
 from faults.packets import Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
-from harness.api.injection import Proof, idle
+from harness.api.injection import Evidence, idle
 from harness.api.machine import CLIENTS
 from harness.errors import NodeError
 from tests.support.fakes.cluster import FakeWorld
@@ -25,8 +25,8 @@ def run(scenario: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(scenario())
 
 
-def all_shown(proofs: tuple[object, ...]) -> bool:
-    return bool(proofs) and all(proof.shown for proof in proofs)  # type: ignore[attr-defined]
+def all_shown(evidence_items: tuple[object, ...]) -> bool:
+    return bool(evidence_items) and all(evidence.shown for evidence in evidence_items)  # type: ignore[attr-defined]
 
 
 def test_a_partition_is_proved_by_probes_and_by_the_traffic_that_it_dropped() -> None:
@@ -78,8 +78,8 @@ def test_links_that_should_be_open_but_are_blocked_are_reported(monkeypatch: pyt
 def test_a_shape_that_cuts_nothing_proves_nothing() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(2), Partition({"shape": "majority-ring"})
-        (proof,) = await fault.inject(world, N1)
-        assert proof.idle
+        (evidence,) = await fault.inject(world, N1)
+        assert evidence.idle
         assert await fault.evidence(world, N1) == ()
         assert all_shown(await fault.heal(world, N1))
 
@@ -174,7 +174,7 @@ def test_of_several_pauses_the_last_to_heal_wakes_the_node() -> None:
         for pause in (first, second):
             assert all_shown(await pause.inject(world, N1))
         let_go, _ = await second.heal(world, N1)
-        assert let_go == Proof(what="n1 released; another fault still keeps it stopped", shown=True)
+        assert let_go == Evidence(what="n1 released; another fault still keeps it stopped", shown=True)
         assert world["n1"].is_paused, "it went on, and the next pause hid that from the evidence of the first"
         assert all_shown(await third.inject(world, N1))
         assert all_shown(await first.evidence(world, N1))
@@ -222,9 +222,9 @@ def test_a_pause_is_not_proved_by_processes_that_started_meanwhile() -> None:
         world, pause = FakeWorld(), Pause({})
         assert all_shown(await pause.inject(world, N1))
         world["n1"].running = {99}
-        (proof,) = await pause.evidence(world, N1)
-        assert "started meanwhile" in proof.what
-        assert not proof.shown
+        (evidence,) = await pause.evidence(world, N1)
+        assert "started meanwhile" in evidence.what
+        assert not evidence.shown
 
     run(scenario)
 
@@ -266,8 +266,8 @@ def test_a_pause_is_idle_without_processes_but_stays_proved_after_a_kill() -> No
         await fault.inject(world, N1)
         await world["n1"].kill()
         assert all_shown(await fault.evidence(world, N1))
-        (proof,) = await Pause({}).inject(world, N1)
-        assert proof == idle("nothing ran on n1", "n1")
+        (evidence,) = await Pause({}).inject(world, N1)
+        assert evidence == idle("nothing ran on n1", "n1")
 
     run(scenario)
 
@@ -339,9 +339,9 @@ def test_a_slow_fault_that_broke_off_is_reported_and_healed() -> None:
         world, fault = FakeWorld(), Slow({"share": 0.5, "period_s": 0.02})
         world["n1"].fails.add("pause")
         await fault.inject(world, N1)
-        (proof,) = await fault.evidence(world, N1)
-        assert not proof.shown and not proof.idle
-        assert proof.what == "n1: the slowing broke off: n1: pause failed"
+        (evidence,) = await fault.evidence(world, N1)
+        assert not evidence.shown and not evidence.idle
+        assert evidence.what == "n1: the slowing broke off: n1: pause failed"
         assert all_shown(await fault.heal(world, N1))
 
     run(scenario)
@@ -350,10 +350,10 @@ def test_a_slow_fault_that_broke_off_is_reported_and_healed() -> None:
 def test_a_promotion_is_proved_by_the_node_itself() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Promote({"force": True})
-        (proof,) = await fault.inject(world, ("n2",))
+        (evidence,) = await fault.inject(world, ("n2",))
         assert world.sut.promoted == ("n2", True)
-        assert proof.shown
-        assert proof.what == "n2 says that it is the primary, epoch 2"
+        assert evidence.shown
+        assert evidence.what == "n2 says that it is the primary, epoch 2"
         (healed,) = await fault.heal(world, ("n2",))
         assert healed.shown
         for targets in ((), ("n1", "n2")):
@@ -369,8 +369,8 @@ def test_a_promotion_that_the_node_does_not_confirm_is_not_proved(monkeypatch: p
     async def scenario() -> None:
         world = FakeWorld()
         world.sut.listens = False
-        (proof,) = await Promote({}).inject(world, ("n2",))
-        assert not proof.shown
+        (evidence,) = await Promote({}).inject(world, ("n2",))
+        assert not evidence.shown
         assert world.sut.promoted == ("n2", False)
 
     run(scenario)
@@ -440,7 +440,7 @@ def test_a_node_that_never_answers_is_not_waited_for_for_ever(monkeypatch: pytes
 def test_a_delay_is_proved_on_a_clock_of_whole_milliseconds(answered_s: float, shown: bool) -> None:
     """The clock of uvloop is such a clock, and 1000.02 - 1000 is less than 0.02."""
 
-    async def inject() -> tuple[Proof, ...]:
+    async def inject() -> tuple[Evidence, ...]:
         loop: Any = asyncio.get_running_loop()
         loop.time = lambda: 1000.0
 
@@ -454,4 +454,4 @@ def test_a_delay_is_proved_on_a_clock_of_whole_milliseconds(answered_s: float, s
         )
         return await Flaky({"delay_ms": 10}).inject(SimpleNamespace(cluster=cluster), ("n1",))
 
-    assert [proof.shown for proof in asyncio.run(inject())] == [shown]
+    assert [evidence.shown for evidence in asyncio.run(inject())] == [shown]

@@ -15,8 +15,8 @@ from faults.packets import Clog, Flaky
 from faults.power import PowerCut
 from faults.process import Kill, Pause, Slow
 from harness.api.machine import CLIENTS, Machine
-from harness.errors import FolderError, NodeError
-from harness.run.fault_coordinator import RunWorld
+from harness.errors import DirectoryError, NodeError
+from harness.run.fault_coordinator import FaultCoordinator
 from harness.tasks import together
 from nodes.backends.local import LocalCluster
 from tests.support.backends.local_cluster import Lines, on_cluster, until
@@ -90,7 +90,7 @@ class Beats:
         return {name for name in after if after[name] > before[name]}
 
 
-async def world_of(cluster: LocalCluster) -> tuple[RunWorld, Beats]:
+async def world_of(cluster: LocalCluster) -> tuple[FaultCoordinator, Beats]:
     system = Beats(cluster)
     for machine in cluster.machines.values():
         await system.start(machine)
@@ -101,7 +101,7 @@ async def world_of(cluster: LocalCluster) -> tuple[RunWorld, Beats]:
             return await system.hears(name) == others
 
         await until(all_heard, f"{name} hears all others")
-    return RunWorld(cluster=cluster, system=system), system
+    return FaultCoordinator(cluster=cluster, system=system), system
 
 
 async def content(cluster: LocalCluster, node: str, name: str) -> bytes:
@@ -109,9 +109,9 @@ async def content(cluster: LocalCluster, node: str, name: str) -> bytes:
     return (await machine.run(["cat", f"{machine.directory}/{name}"])).stdout
 
 
-def check(proofs: Collection[object]) -> None:
-    assert proofs
-    assert all(proof.shown for proof in proofs), proofs
+def check(evidence_items: Collection[object]) -> None:
+    assert evidence_items
+    assert all(evidence.shown for evidence in evidence_items), evidence_items
 
 
 async def partitions(cluster: LocalCluster) -> None:
@@ -160,7 +160,7 @@ SAY = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2
 
 async def idle(cluster: LocalCluster) -> None:
     """Nothing runs: what is dropped are the probes of these faults, and of any other that looks around."""
-    world = RunWorld(cluster=cluster, system=Beats(cluster))
+    world = FaultCoordinator(cluster=cluster, system=Beats(cluster))
     faults = [Partition({"shape": shape}) for shape in ("one-way", "isolated", "primary-cut-off")]
     for fault in faults:
         check(await fault.inject(world, ("n1",)))
@@ -322,8 +322,10 @@ def test_a_slowed_node_makes_less_progress(tmp_path: Path) -> None:
 async def one_disk(cluster: LocalCluster) -> None:
     world, system = await world_of(cluster)
     faults = [DiskLoss({}), BitRot({}), DiskLoss({})]
-    for proofs in await together(fault.inject(world, ("n1",)) for fault in faults):
-        assert proofs and all(proof.shown or proof.idle for proof in proofs), proofs
+    for evidence_items in await together(fault.inject(world, ("n1",)) for fault in faults):
+        assert evidence_items and all(evidence.shown or evidence.idle for evidence in evidence_items), (
+            evidence_items
+        )
     for fault in faults:
         check(await fault.heal(world, ("n1",)))
     assert await system.hears("n2") == {"n1", "n3"}
@@ -397,7 +399,7 @@ async def interrupted_wipe(cluster: LocalCluster) -> None:
     fault = DiskLoss({})
     try:
         await fault.inject(world, ("n1",))
-    except FolderError as error:
+    except DirectoryError as error:
         assert "no disk for n1" in str(error)
     else:
         raise AssertionError("there was no room for the blank disk")
@@ -440,11 +442,11 @@ async def kills_one(cluster: LocalCluster) -> None:
     machine = cluster.machines["n1"]
     helper = await machine.start("helper", ["sleep", "601"])
     kill = Kill({"process": "beats"})
-    assert [proof.shown for proof in await kill.inject(world, ("n1",))] == [True]
+    assert [evidence.shown for evidence in await kill.inject(world, ("n1",))] == [True]
     with pytest.raises(ConnectionRefusedError):
         await system.ask("n1")
     assert helper.returncode is None
-    assert [proof.shown for proof in await kill.heal(world, ("n1",))] == [True]
+    assert [evidence.shown for evidence in await kill.heal(world, ("n1",))] == [True]
     assert await system.ask("n1")
 
 
@@ -461,10 +463,10 @@ async def kills_a_child(cluster: LocalCluster) -> None:
     kill = Kill({"process": "sleep 601"})
     await kill.inject(world, ("n1",))
     await until(lambda: machine.find_processes("sleep 601"), "the child runs again")
-    assert [proof.shown for proof in await kill.heal(world, ("n1",))] == [True]
+    assert [evidence.shown for evidence in await kill.heal(world, ("n1",))] == [True]
     assert await machine.find_processes("sleep 601") != first
     assert parent.returncode is None
-    assert [proof.idle for proof in await Kill({"process": "absent"}).inject(world, ("n1",))] == [True]
+    assert [evidence.idle for evidence in await Kill({"process": "absent"}).inject(world, ("n1",))] == [True]
 
 
 def test_a_process_that_its_parent_restarts_costs_the_node_no_restart(tmp_path: Path) -> None:

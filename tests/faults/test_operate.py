@@ -1,4 +1,4 @@
-"""What a scenario can bring along: methods of its system, faults by path, and a promise beyond the contract."""
+"""What a scenario can bring along: methods of its system, faults by path, and a guarantee beyond the contract."""
 
 import json
 from pathlib import Path
@@ -37,29 +37,29 @@ class Crash(Kill):
 """
 
 
-def run(folder: Path, step: str, more: str = "") -> int:
-    (folder / "mine.py").write_text(MINE)
-    (folder / "s.yaml").write_text(
+def run(directory: Path, step: str, more: str = "") -> int:
+    (directory / "mine.py").write_text(MINE)
+    (directory / "s.yaml").write_text(
         "name: s\nsystem: ./mine.py:Mine\nmode: async\nbackend: sim\nworkload: {rate: 30}\n"
         f"faults:\n  - {{{step}, at_s: 1, for_s: 2}}\n{more}"
     )
-    return main(["run", str(folder / "s.yaml"), "--results", str(folder / "runs")])
+    return main(["run", str(directory / "s.yaml"), "--results", str(directory / "runs")])
 
 
-def result(folder: Path) -> Any:
-    return json.loads((folder / "runs/latest/results.json").read_text())
+def result(directory: Path) -> Any:
+    return json.loads((directory / "runs/latest/results.json").read_text())
 
 
 def test_the_answer_of_the_method_is_the_evidence_and_the_system_declares_the_effects(tmp_path: Path) -> None:
     assert run(tmp_path, "operate: {method: greet, args: {word: hello}}, target: n2") == 0
-    (episode,) = result(tmp_path)["episodes"]
-    assert episode["injected"][0]["what"] == "n2: hello from n2"
-    assert episode["effects"] == ["slowed"]
+    (injection,) = result(tmp_path)["injections"]
+    assert injection["injected"][0]["what"] == "n2: hello from n2"
+    assert injection["effects"] == ["slowed"]
 
 
 def test_a_method_may_name_further_nodes_that_it_struck(tmp_path: Path) -> None:
     assert run(tmp_path, "operate: {method: spread}, target: n2") == 0
-    assert result(tmp_path)["episodes"][0]["targets"] == ["n2", "n3"]
+    assert result(tmp_path)["injections"][0]["targets"] == ["n2", "n3"]
 
 
 @pytest.mark.parametrize("method", ["refuse", "mute"])
@@ -69,15 +69,17 @@ def test_an_operator_method_without_evidence_is_no_pass(method: str, tmp_path: P
 
 def test_a_cut_is_proved_from_the_start_of_its_probe(tmp_path: Path) -> None:
     run(tmp_path, "partition: {shape: isolated}, target: n3")
-    (episode,) = result(tmp_path)["episodes"]
+    (injection,) = result(tmp_path)["injections"]
     assert (
-        0 < episode["injected"][0]["observed_ms"] * 1_000_000 <= episode["injected_ns"] - episode["from_ns"]
+        0
+        < injection["injected"][0]["observed_ms"] * 1_000_000
+        <= injection["injected_ns"] - injection["from_ns"]
     )
 
 
 def test_a_method_that_is_not_listed_has_unknown_effects(tmp_path: Path) -> None:
     run(tmp_path, "operate: {method: unlisted}")
-    assert result(tmp_path)["episodes"][0]["effects"] is None
+    assert result(tmp_path)["injections"][0]["effects"] is None
 
 
 @pytest.mark.parametrize(
@@ -100,17 +102,17 @@ def test_mistakes_in_an_operate_step_are_refused_with_their_line(
 
 def test_a_fault_is_found_by_its_path_beside_the_scenario(tmp_path: Path) -> None:
     assert run(tmp_path, "./mine.py:Crash: {}") == 0
-    assert result(tmp_path)["episodes"][0]["effects"] == ["killed"]
+    assert result(tmp_path)["injections"][0]["effects"] == ["killed"]
     assert (
         main(["run", str(tmp_path / "runs/latest/scenario.yaml"), "--results", str(tmp_path / "again")]) == 0
     )
 
 
-def test_a_scenario_promise_forbids_a_loss_that_the_contract_permits(tmp_path: Path) -> None:
-    failover, promise = "partition: {shape: primary-isolated}", "promise: no acknowledged write is lost"
+def test_a_scenario_guarantee_forbids_a_loss_that_the_contract_permits(tmp_path: Path) -> None:
+    failover, guarantee = "partition: {shape: primary-isolated}", "guarantee: no acknowledged write is lost"
     assert run(tmp_path, failover) == 0
     lost = result(tmp_path)["permitted"]
-    assert run(tmp_path, failover, promise) == 1
+    assert run(tmp_path, failover, guarantee) == 1
     assert result(tmp_path)["forbidden"] == lost > 0
-    assert "promises more" in (tmp_path / "runs/latest/report.html").read_text()
-    assert run(tmp_path, "kill: {}, target: replica", promise) == 0
+    assert "guarantees more" in (tmp_path / "runs/latest/report.html").read_text()
+    assert run(tmp_path, "kill: {}, target: replica", guarantee) == 0

@@ -21,7 +21,7 @@ def test_the_old_primary_gets_writes_until_the_operator_stops_it(tmp_path, mode,
     plan = {"faults": STEPS, "settings": {"failover": "manual"}, "rate": 40, "time_limit_s": 7}
     recording = Recording(tmp_path, Scenario(name="x", mode=mode, backend="sim", clients=clients, **plan))
     assert lifecycle.perform(recording).verdict is Verdict.PASSED
-    pin, _, promotion = sorted(recording.episodes, key=lambda episode: episode.id)
+    pin, _, promotion = sorted(recording.injections, key=lambda injection: injection.id)
     assert promotion.candidates == ("n2", "n3")
     late = [
         op

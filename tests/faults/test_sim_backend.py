@@ -13,14 +13,14 @@ from harness import plugins
 from harness.api.capabilities import PacketFaults
 from harness.api.contract import Mode
 from harness.api.fault import Fault
-from harness.api.injection import Proof
+from harness.api.injection import Evidence
 from harness.api.machine import ClusterConfig
 from harness.api.system import NodeStatus
 from harness.errors import NodeError
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.run import lifecycle
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from harness.scenario.scenario import FaultStep, Scenario
 from harness.verdict import Verdict
 from nodes.backends.local import LocalCluster
@@ -41,7 +41,7 @@ NAMES = (
 
 
 def simulate(
-    folder: Path,
+    directory: Path,
     *steps: FaultStep,
     mode: Mode = Mode.QUORUM,
     failover: str = "automatic",
@@ -62,7 +62,7 @@ def simulate(
         generated=generated,
         settings={"segment_kb": 16, "failover": failover},
     )
-    return lifecycle.perform(Recording(folder, scenario))
+    return lifecycle.perform(Recording(directory, scenario))
 
 
 @pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))
@@ -71,9 +71,9 @@ def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
     tmp_path: Path, name: str, target: str
 ) -> None:
     result = simulate(tmp_path, FaultStep(fault=name, target=target, at_s=0.5, for_s=6), time_limit_s=8)
-    (episode,) = result.episodes
-    assert episode.injection_proven, episode
-    assert episode.heal_proven, episode
+    (injection,) = result.injections
+    assert injection.injection_proven, injection
+    assert injection.heal_proven, injection
     assert result.verdict is Verdict.PASSED, [check for check in result.checks if check.findings]
 
 
@@ -83,8 +83,8 @@ def test_no_write_is_called_and_acknowledged_while_all_flushes_are_stalled(
 ) -> None:
     stall = FaultStep(fault="flush-stall", target="all", at_s=1, for_s=for_s)
     kill = FaultStep(fault="kill", target="all", at_s=2, for_s=0.1)
-    episode = simulate(tmp_path, stall, kill, time_limit_s=8).episodes[0]
-    from_ns, until_ns = min(episode.flushes_stalled.values())
+    injection = simulate(tmp_path, stall, kill, time_limit_s=8).injections[0]
+    from_ns, until_ns = min(injection.flushes_stalled.values())
     assert (until_ns - from_ns) / 1e9 == pytest.approx(min(for_s, 1.1), abs=0.05)
     operations: dict[int, dict[str, Any]] = {}
     for row in map(json.loads, (tmp_path / "history.jsonl").read_text().splitlines()):
@@ -95,7 +95,7 @@ def test_no_write_is_called_and_acknowledged_while_all_flushes_are_stalled(
 
 
 def test_a_stall_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, "flush-stall")({})
         await fault.inject(world, ("n1",))
         await asyncio.sleep(1)
@@ -106,15 +106,15 @@ def test_a_stall_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
 
 def test_a_killed_node_reports_nothing_more(tmp_path: Path) -> None:
     result = simulate(tmp_path, FaultStep(fault="kill", target="n1", at_s=1, for_s=1))
-    assert result.episodes[0].injection_proven
+    assert result.injections[0].injection_proven
     assert not list(tmp_path.glob("logs/n1/*.err"))
 
 
 def test_a_node_whose_flush_fails_stops_and_is_started_at_the_heal(tmp_path: Path) -> None:
     result = simulate(tmp_path, FaultStep(fault="flush-error", target="n1", at_s=1, for_s=2))
-    (episode,) = result.episodes
-    assert episode.injected[-1].what == "n1: flush error, 1 time"
-    assert episode.healed[-1].what.startswith("n1 runs again")
+    (injection,) = result.injections
+    assert injection.injected[-1].what == "n1: flush error, 1 time"
+    assert injection.healed[-1].what.startswith("n1 runs again")
     assert "flushing the log failed" in (tmp_path / "logs/n1/store.err").read_text()
 
 
@@ -122,11 +122,11 @@ def test_a_node_whose_flush_fails_stops_and_is_started_at_the_heal(tmp_path: Pat
 def test_a_crash_that_missed_its_step_leaves_the_node_alone(tmp_path: Path, fault: str) -> None:
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
     result = simulate(tmp_path, FaultStep(fault=fault, options=never, target="n1", at_s=1, for_s=1))
-    (episode,) = result.episodes
-    assert not episode.injection_proven
-    assert episode.injected[0].what == "n1 did not reach step flush 10000 times within 0.5 s"
-    assert episode.healed[-1].what.startswith("n1 runs, pid ")
-    assert result.deaths == ()
+    (injection,) = result.injections
+    assert not injection.injection_proven
+    assert injection.injected[0].what == "n1 did not reach step flush 10000 times within 0.5 s"
+    assert injection.healed[-1].what.startswith("n1 runs, pid ")
+    assert result.unexpected_exits == ()
 
 
 @pytest.mark.parametrize("fault", ["kill", "power-cut"])
@@ -139,9 +139,9 @@ def test_a_node_that_another_fault_takes_down_meanwhile_is_started_in_the_end(
         FaultStep(fault="kill", target="n1", at_s=1.2, for_s=1),
     )
     result = simulate(tmp_path, *steps, time_limit_s=6)
-    assert result.episodes[1].healed[-1].what == "n1 released; another fault still keeps it down"
-    assert result.episodes[0].healed[-1].what.startswith("n1 runs again, pid ")
-    assert result.deaths == ()
+    assert result.injections[1].healed[-1].what == "n1 released; another fault still keeps it down"
+    assert result.injections[0].healed[-1].what.startswith("n1 runs again, pid ")
+    assert result.unexpected_exits == ()
 
 
 @pytest.mark.parametrize("at_s", [1.2, 2], ids=["struck while it waited", "struck after that"])
@@ -154,9 +154,9 @@ def test_a_power_cut_that_missed_its_step_does_not_restore_the_power_of_another(
         FaultStep(fault="power-cut", target="n1", at_s=at_s, for_s=3),
     )
     result = simulate(tmp_path, *steps, time_limit_s=7)
-    assert [episode.injection_proven for episode in result.episodes] == [False, True]
-    assert result.episodes[1].injected[-1].what == "n1 has no power and 0 processes"
-    assert result.episodes[1].healed[-1].what.startswith("n1 runs again, pid ")
+    assert [injection.injection_proven for injection in result.injections] == [False, True]
+    assert result.injections[1].injected[-1].what == "n1 has no power and 0 processes"
+    assert result.injections[1].healed[-1].what.startswith("n1 runs again, pid ")
 
 
 def test_a_node_that_refuses_its_disk_after_a_lying_flush_gets_a_blank_one(tmp_path: Path) -> None:
@@ -166,7 +166,7 @@ def test_a_node_that_refuses_its_disk_after_a_lying_flush_gets_a_blank_one(tmp_p
     )
     result = simulate(tmp_path, *steps, time_limit_s=6)
     assert result.verdict is Verdict.PASSED
-    assert result.episodes[0].healed[-1].what.endswith("on a blank disk")
+    assert result.injections[0].healed[-1].what.endswith("on a blank disk")
 
 
 @pytest.mark.parametrize("force", [False, True])
@@ -186,30 +186,30 @@ def test_a_node_that_has_forgotten_its_epoch_begins_a_later_one_unless_its_clock
     if set_back:
         steps.append(FaultStep(fault="clock-jump", options={"by_s": -60}, target="n2", at_s=4.7, for_s=4))
     result = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual", time_limit_s=11)
-    assert all(episode.injection_proven for episode in result.episodes)
-    figures = next(check.figures for check in result.checks if check.checker == "durability")
-    assert figures["lost"] > 0, "there is something to judge"
-    assert (figures["unproved"] > 0) is set_back
+    assert all(injection.injection_proven for injection in result.injections)
+    statistics = next(check.statistics for check in result.checks if check.checker == "durability")
+    assert statistics["lost"] > 0, "there is something to judge"
+    assert (statistics["unproved"] > 0) is set_back
     assert result.verdict is (Verdict.INCONCLUSIVE if set_back else Verdict.PASSED)
 
 
 def test_the_same_seed_gives_a_byte_identical_run(tmp_path: Path) -> None:
     steps = tuple(FaultStep(fault=name, at_s=0.5 + index / 10, for_s=1.5) for index, name in enumerate(NAMES))
-    folders = (tmp_path / "a", tmp_path / "b")
-    for folder in folders:
-        folder.mkdir()
-        simulate(folder, *steps, seed=7)
+    directories = (tmp_path / "a", tmp_path / "b")
+    for directory in directories:
+        directory.mkdir()
+        simulate(directory, *steps, seed=7)
     contents = [
-        {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-        for folder in folders
+        {path.relative_to(directory): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+        for directory in directories
     ]
     assert contents[0] == contents[1]
     assert contents[0]
 
 
-def simulate_generated(folder: Path, *steps: FaultStep, **more: Any) -> RunResult:
+def simulate_generated(directory: Path, *steps: FaultStep, **more: Any) -> RunResult:
     """Run faults as if a search had generated them."""
-    return simulate(folder, *steps, generated=True, **more)
+    return simulate(directory, *steps, generated=True, **more)
 
 
 def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Path) -> None:
@@ -220,7 +220,7 @@ def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Pat
     for name in ("generated", "named", "alone"):
         (tmp_path / name).mkdir()
     result = simulate_generated(tmp_path / "generated", *kills, time_limit_s=8)
-    assert [episode.idle for episode in result.episodes] == [False, True]
+    assert [injection.idle for injection in result.injections] == [False, True]
     assert result.verdict is Verdict.PASSED
     assert simulate(tmp_path / "named", *kills, time_limit_s=8).verdict is Verdict.INCONCLUSIVE
     never = {"at": "flush", "count": 10_000, "within_s": 0.5}
@@ -236,7 +236,7 @@ def test_a_node_that_is_down_is_struck_as_soon_as_it_is_back(tmp_path: Path, nam
         tmp_path,
         FaultStep(fault="power-cut", target="n1", bind="cut", at_s=1, for_s=1),
         FaultStep(fault=name, target="$cut", at_s=1.2, for_s=0.5),
-    ).episodes
+    ).injections
     assert first.injection_proven and again.injection_proven
     assert 0 <= again.from_ns - (first.until_ns or 0) < 200_000_000
 
@@ -247,17 +247,17 @@ def test_a_power_cut_of_a_dead_primary_takes_its_unflushed_data(tmp_path: Path) 
         FaultStep(fault="kill", target="primary", at_s=1, for_s=2),
         FaultStep(fault="power-cut", target="primary", at_s=1.1, for_s=1),
     )
-    assert [episode.targets for episode in result.episodes] == [("n1",), ("n1",)]
-    assert [(episode.primary, episode.still_primary) for episode in result.episodes] == [
+    assert [injection.targets for injection in result.injections] == [("n1",), ("n1",)]
+    assert [(injection.primary, injection.still_primary) for injection in result.injections] == [
         ("n1", True),
         ("n1", None),
     ]
-    assert all(episode.injection_proven for episode in result.episodes)
+    assert all(injection.injection_proven for injection in result.injections)
 
 
 def test_a_flush_error_lasts_until_a_flush_has_met_it(tmp_path: Path) -> None:
     result = simulate(tmp_path, FaultStep(fault="flush-error", target="n1", at_s=1, for_s=0.001))
-    assert result.episodes[0].injection_proven
+    assert result.injections[0].injection_proven
     assert result.verdict is Verdict.PASSED
 
 
@@ -269,7 +269,7 @@ def test_two_drifts_of_one_clock_at_once_are_both_seen(tmp_path: Path) -> None:
             for each, at_s in ((30_000, 1), (ppm, 1.1), (ppm, 1.7))
         ]
         result = simulate(tmp_path / str(ppm), *steps)
-        assert all(episode.injection_proven and episode.heal_proven for episode in result.episodes)
+        assert all(injection.injection_proven and injection.heal_proven for injection in result.injections)
 
 
 @pytest.mark.parametrize("name", ["slow-disk", "flush-error", "lying-flush"])
@@ -278,7 +278,7 @@ def test_a_full_disk_hides_no_other_fault_of_it(tmp_path: Path, name: str) -> No
         FaultStep(fault="disk-full", target="n2", at_s=1, for_s=5),
         FaultStep(fault=name, target="n2", at_s=1.1, for_s=1),
     )
-    other = simulate(tmp_path, *steps, time_limit_s=8).episodes[1]
+    other = simulate(tmp_path, *steps, time_limit_s=8).injections[1]
     assert other.injection_proven and other.heal_proven, other
 
 
@@ -287,8 +287,8 @@ def test_a_nearly_full_disk_is_idle_if_its_room_was_enough(
     tmp_path: Path, free_kb: int, enough: bool
 ) -> None:
     step = FaultStep(fault="disk-full", target="n2", at_s=0.5, for_s=6, options={"free_kb": free_kb})
-    (episode,) = simulate(tmp_path, step, time_limit_s=8).episodes
-    assert (episode.idle, episode.injection_proven, episode.heal_proven) == (enough, not enough, True)
+    (injection,) = simulate(tmp_path, step, time_limit_s=8).injections
+    assert (injection.idle, injection.injection_proven, injection.heal_proven) == (enough, not enough, True)
 
 
 def test_a_partition_is_proved_where_the_other_links_are_bad(tmp_path: Path) -> None:
@@ -299,7 +299,7 @@ def test_a_partition_is_proved_where_the_other_links_are_bad(tmp_path: Path) -> 
         FaultStep(fault="partition", target="n1", options={"shape": "isolated"}, at_s=1.5, for_s=1),
         time_limit_s=8,
     )
-    assert all(episode.injection_proven and episode.heal_proven for episode in result.episodes)
+    assert all(injection.injection_proven and injection.heal_proven for injection in result.injections)
 
 
 def test_a_refused_promotion_surely_did_nothing(tmp_path: Path) -> None:
@@ -307,7 +307,7 @@ def test_a_refused_promotion_surely_did_nothing(tmp_path: Path) -> None:
         FaultStep(fault="disk-loss", target="n3", at_s=1, for_s=0.1),
         FaultStep(fault="promote", target="n3", at_s=1.1),
     )
-    refused = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual").episodes[1]
+    refused = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual").injections[1]
     assert refused.idle, refused
     assert "this node's disk is new" in refused.injected[0].what
 
@@ -325,25 +325,25 @@ class Nothing:
         raise NodeError("nothing runs here")
 
 
-def idle(folder: Path, scenario: Callable[[RunWorld], Awaitable[None]]) -> None:
+def idle(directory: Path, scenario: Callable[[FaultCoordinator], Awaitable[None]]) -> None:
     """Run a scenario on machines on which nothing runs."""
 
     async def whole() -> None:
-        cluster = SimulatedCluster(ClusterConfig(names=("n1", "n2", "n3"), folder=folder))
+        cluster = SimulatedCluster(ClusterConfig(names=("n1", "n2", "n3"), directory=directory))
         system: Any = Nothing()
-        await scenario(RunWorld(cluster=cluster, system=system))
+        await scenario(FaultCoordinator(cluster=cluster, system=system))
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(whole())
 
 
-def all_shown(proofs: tuple[Proof, ...]) -> bool:
-    return bool(proofs) and all(proof.shown for proof in proofs)
+def all_shown(evidence_items: tuple[Evidence, ...]) -> bool:
+    return bool(evidence_items) and all(evidence.shown for evidence in evidence_items)
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if not name.startswith("clock")])
 def test_a_fault_that_affected_nothing_has_no_evidence(tmp_path: Path, name: str) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, name)({})
         injected = await fault.inject(world, ("n1",))
         await asyncio.sleep(1)
@@ -355,7 +355,7 @@ def test_a_fault_that_affected_nothing_has_no_evidence(tmp_path: Path, name: str
 
 @pytest.mark.parametrize("name", NAMES)
 def test_heal_succeeds_without_an_injection_and_twice_in_a_row(tmp_path: Path, name: str) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, name)({})
         for _ in range(2):
             await fault.heal(world, ("n1",))
@@ -371,11 +371,11 @@ def test_heal_succeeds_without_an_injection_and_twice_in_a_row(tmp_path: Path, n
 
 
 def test_a_delay_is_proved_by_the_time_that_probes_take(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, "flaky")({"delay_ms": 100})
-        (proof,) = await fault.inject(world, ("n1",))
-        assert proof.shown
-        assert re.fullmatch("a ping n1 - n[23] took 20[01] ms", proof.what)
+        (evidence,) = await fault.inject(world, ("n1",))
+        assert evidence.shown
+        assert re.fullmatch("a ping n1 - n[23] took 20[01] ms", evidence.what)
         await fault.heal(world, ("n1",))
         begin = asyncio.get_running_loop().time()
         assert await world.cluster.reach("n1", "n2")
@@ -385,11 +385,11 @@ def test_a_delay_is_proved_by_the_time_that_probes_take(tmp_path: Path) -> None:
 
 
 def test_each_of_two_flaky_faults_keeps_its_own_links_until_its_heal(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         one, other = (plugins.load(Fault, "flaky")({"delay_ms": 100}) for _ in range(2))
         await one.inject(world, ("n1",))
-        (proof,) = await other.inject(world, ("n2",))
-        assert proof.shown
+        (evidence,) = await other.inject(world, ("n2",))
+        assert evidence.shown
         await one.heal(world, ("n1",))
         cluster: Any = world.cluster
         assert set(await cluster.shaped()) == {(a, b) for a, b in PAIRS if "n2" in (a, b)}
@@ -403,7 +403,7 @@ PAIRS = [(a, b) for a in ("n1", "n2", "n3") for b in ("n1", "n2", "n3") if a != 
 
 
 def test_flaky_on_all_nodes_shapes_every_link_between_them(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         await plugins.load(Fault, "flaky")({}).inject(world, ("n1", "n2", "n3"))
         cluster: Any = world.cluster
         assert set(await cluster.shaped()) == set(PAIRS)
@@ -411,19 +411,21 @@ def test_flaky_on_all_nodes_shapes_every_link_between_them(tmp_path: Path) -> No
     idle(tmp_path, scenario)
 
 
-def test_each_ability_is_offered_by_local_machines_or_has_a_reason_why_not() -> None:
+def test_each_capability_is_offered_by_local_machines_or_has_a_reason_why_not() -> None:
     for name in plugins.installed("acked.faults"):
         fault = plugins.load(Fault, name)
-        for ability in (fault if fault.needs or name == "operate" else fault({})).needs:
+        for capability in (fault if fault.needs or name == "operate" else fault({})).needs:
             offered = any(
-                issubclass(kind, ability) if isinstance(ability, type) else plugins.implements(kind, ability)
+                issubclass(kind, capability)
+                if isinstance(capability, type)
+                else plugins.implements(kind, capability)
                 for kind in (LocalCluster, LocalMachine, ReferenceSystem, ManagedSystem)
             )
-            assert offered is not (ability.__name__ in ELSEWHERE), ability
+            assert offered is not (capability.__name__ in ELSEWHERE), capability
 
 
 def test_a_partition_does_not_expect_clogged_links_to_be_open(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         clog = plugins.load(Fault, "clog")({})
         partition = plugins.load(Fault, "partition")({"shape": "isolated"})
         assert all_shown(await clog.inject(world, ("n1",)))
@@ -435,7 +437,7 @@ def test_a_partition_does_not_expect_clogged_links_to_be_open(tmp_path: Path) ->
 
 
 def test_swizzled_nodes_are_clogged_one_by_one_and_released_in_another_order(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         cluster: Any = world.cluster
         nodes = ("n1", "n2", "n3")
 
@@ -444,7 +446,7 @@ def test_swizzled_nodes_are_clogged_one_by_one_and_released_in_another_order(tmp
             links = set(await cluster.held())
             return {name for name in nodes if all((name, other) in links for other in nodes if other != name)}
 
-        async def watch(action: Awaitable[tuple[Proof, ...]]) -> list[set[str]]:
+        async def watch(action: Awaitable[tuple[Evidence, ...]]) -> list[set[str]]:
             """Return which nodes were clogged, each time that this changed, and see that it is proved."""
             task = asyncio.ensure_future(action)
             seen = [await closed()]
@@ -475,13 +477,13 @@ def test_a_swizzled_cluster_comes_together_again(tmp_path: Path) -> None:
     result = simulate(
         tmp_path, FaultStep(fault="clog", target="all", at_s=1, for_s=0.5, options=options), time_limit_s=6
     )
-    (episode,) = result.episodes
-    assert episode.injection_proven and episode.heal_proven
+    (injection,) = result.injections
+    assert injection.injection_proven and injection.heal_proven
     assert result.verdict is Verdict.PASSED
 
 
 def test_faults_of_clocks_are_proved_by_reading_them(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         for name, options in (("clock-drift", {"ppm": -50_000}), ("clock-jump", {"by_s": -60})):
             fault = plugins.load(Fault, name)(options)
             assert all_shown(await fault.inject(world, ("n1",)))
@@ -497,7 +499,7 @@ def test_faults_of_clocks_are_proved_by_reading_them(tmp_path: Path) -> None:
 def test_a_fault_is_not_proved_if_its_injector_does_nothing(
     tmp_path: Path, name: str, broken: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         async def nothing(*args: Any, **kwargs: Any) -> None:
             pass
 
@@ -508,7 +510,7 @@ def test_a_fault_is_not_proved_if_its_injector_does_nothing(
 
 
 def test_overlapping_faults_of_one_disk_heal_one_by_one(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         one, other = (plugins.load(Fault, "slow-disk")({}) for _ in range(2))
         for fault in (one, other):
             assert all_shown(await fault.inject(world, ("n1",)))
@@ -520,7 +522,7 @@ def test_overlapping_faults_of_one_disk_heal_one_by_one(tmp_path: Path) -> None:
 
 
 def test_flaky_options_are_converted_to_nanoseconds_and_bytes(tmp_path: Path) -> None:
-    async def scenario(world: RunWorld) -> None:
+    async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, "flaky")({"delay_ms": 1.5, "rate_kbps": 8, "clients": True})
         await fault.inject(world, ("n1",))
         cluster: Any = world.cluster

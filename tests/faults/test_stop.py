@@ -11,8 +11,8 @@ from faults.base import revive
 from faults.disk import revive_or_replace
 from faults.power import PowerCut
 from faults.process import Kill, Stop
-from harness.api import Death, Effect, Episode, Machine, System
-from harness.run.fault_coordinator import RunWorld
+from harness.api import Effect, Injection, Machine, System, UnexpectedExit
+from harness.run.fault_coordinator import FaultCoordinator
 from nodes.agent.linux.processes import Supervisor
 from nodes.backends.local import LocalCluster
 from tests.support.backends.local_cluster import Lines, on_cluster
@@ -35,35 +35,37 @@ class Shell:
         await lines.wait_for(b"ready")
 
 
-async def started(cluster: LocalCluster, *shell: str) -> tuple[RunWorld, Shell]:
+async def started(cluster: LocalCluster, *shell: str) -> tuple[FaultCoordinator, Shell]:
     system = Shell(cluster, *shell)
     await system.start(cluster.machines["n1"])
-    return RunWorld(cluster=cluster, system=system), system
+    return FaultCoordinator(cluster=cluster, system=system), system
 
 
-async def takes_its_time(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def takes_its_time(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     world, system = await started(cluster, "sleep 0.2; exit 7")
     stop, server = Stop({}), system.server
-    assert [proof.shown for proof in await stop.inject(world, ("n1",))] == [True]
+    assert [evidence.shown for evidence in await stop.inject(world, ("n1",))] == [True]
     assert not await cluster.machines["n1"].alive() and Effect.SHUT_DOWN in stop.effects
-    assert [proof.shown for proof in await stop.heal(world, ("n1",))] == [True]
-    assert (server.returncode, system.server.returncode, deaths) == (7, None, [])
+    assert [evidence.shown for evidence in await stop.heal(world, ("n1",))] == [True]
+    assert (server.returncode, system.server.returncode, unexpected_exits) == (7, None, [])
 
 
-def test_a_stop_waits_for_the_server_and_its_end_is_no_death(tmp_path: Path) -> None:
+def test_a_stop_waits_for_the_server_and_its_end_is_no_unexpected_exit(tmp_path: Path) -> None:
     on_cluster(takes_its_time, tmp_path, machines=1)
 
 
 async def hangs(cluster: LocalCluster) -> None:
     world, system = await started(cluster, "")
     stop = Stop({"grace_s": 0.2})
-    proofs = await stop.inject(world, ("n1",))
+    evidence_items = await stop.inject(world, ("n1",))
     assert system.server.returncode == -9
-    episode = Episode(id=0, fault="stop", targets=("n1",), effects=stop.effects, from_ns=0, injected=proofs)
-    assert fault_step(episode).text == "n1 is killed (n1 had not shut down after 0.2 s)"
+    injection = Injection(
+        id=0, fault="stop", targets=("n1",), effects=stop.effects, from_ns=0, injected=evidence_items
+    )
+    assert fault_step(injection).text == "n1 is killed (n1 had not shut down after 0.2 s)"
 
 
-def test_a_server_that_does_not_stop_is_killed_and_the_story_says_so(tmp_path: Path) -> None:
+def test_a_server_that_does_not_stop_is_killed_and_the_explanation_says_so(tmp_path: Path) -> None:
     on_cluster(hangs, tmp_path, machines=1)
 
 

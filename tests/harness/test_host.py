@@ -1,4 +1,4 @@
-"""Acked reports what a host lacks in one line, with the remedy."""
+"""Acked reports what a host lacks in one line, with the fix."""
 
 import errno
 import tempfile
@@ -14,10 +14,10 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 
-def test_a_link_into_a_hidden_folder_is_hidden(tmp_path: Path) -> None:
+def test_a_link_into_a_hidden_directory_is_hidden(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("/dev/shm")
-    assert host.find_hiding_folder(tmp_path / "link" / "runs") == Path("/dev/shm")
-    assert host.find_hiding_folder("/run/../running") is None
+    assert host.find_hiding_directory(tmp_path / "link" / "runs") == Path("/dev/shm")
+    assert host.find_hiding_directory("/run/../running") is None
 
 
 def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
@@ -26,14 +26,14 @@ def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
         assembly.backend(scenario)
 
 
-def test_without_a_temporary_folder_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_temporary_directory_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", None)
     monkeypatch.setattr(tempfile, "_candidate_tempdir_list", lambda: ["/proc"])
     with pytest.raises(MissingError, match="name one with TMPDIR"):
         Scratch()
 
 
-def test_too_many_open_files_is_reported_in_one_line_with_the_remedy(
+def test_too_many_open_files_is_reported_in_one_line_with_the_fix(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fail(*_: object, **__: object) -> None:

@@ -16,51 +16,55 @@ pytestmark = [pytest.mark.main_job, pytest.mark.needs("machines")]
 ACKED = (sys.executable, "-m", "harness")
 
 
-def cell(folder: Path, mode: str, fault_scenario: str, *options: str, code: int = 0) -> dict[str, Any]:
-    """Run one cell of the matrix, and return the summary of its run."""
+def make_test_case(
+    directory: Path, mode: str, fault_scenario: str, *options: str, code: int = 0
+) -> dict[str, Any]:
+    """Run one test case of the matrix, and return the summary of its run."""
     argv = [*ACKED, "verify", "--json", f"--mode={mode}", f"--scenario={fault_scenario}", *options]
-    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    done = subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stderr
-    (only,) = json.loads(done.stdout)["cells"]
+    (only,) = json.loads(done.stdout)["test_cases"]
     return only["example"]
 
 
 def test_async_loses_writes_and_the_report_shows_them(tmp_path: Path) -> None:
-    run = cell(tmp_path, "async", "primary-isolated", "--expect-no-loss", code=1)
+    run = make_test_case(tmp_path, "async", "primary-isolated", "--expect-no-loss", code=1)
     assert run["lost"] == run["permitted"] > 0
     page = (tmp_path / "runs/latest/report.html").read_text()
     assert "FAILED" in page and f"{run['lost']} lost" in page
-    assert f'href="{run["folder"]}/report.html' in page
-    assert "FAILED" in (tmp_path / "runs/latest" / run["folder"] / "report.html").read_text()
+    assert f'href="{run["directory"]}/report.html' in page
+    assert "FAILED" in (tmp_path / "runs/latest" / run["directory"] / "report.html").read_text()
 
 
 def test_sync_survives_the_same_failover(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "primary-isolated", "--expect-no-loss")
+    run = make_test_case(tmp_path, "sync", "primary-isolated", "--expect-no-loss")
     assert run["acknowledged"] > run["lost"] == 0 and run["failovers"]
 
 
 @pytest.mark.needs("power cuts")
 def test_flushed_writes_survive_a_power_cut_of_all_machines(tmp_path: Path) -> None:
-    run = cell(tmp_path, "semi_sync", "all-lose-power")
+    run = make_test_case(tmp_path, "semi_sync", "all-lose-power")
     assert run["acknowledged"] > run["lost"] == 0
 
 
 @pytest.mark.needs("disk faults")
 def test_a_failing_flush_loses_no_acknowledged_write(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "flush-fails")
+    run = make_test_case(tmp_path, "sync", "flush-fails")
     assert run["acknowledged"] > run["lost"] == 0
 
 
 @pytest.mark.needs("disk faults")
 def test_the_probe_sees_a_replica_confirm_before_its_flush(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "probe", "--nodes=2", "--set=settings.bug=ack-before-replica-flush", code=1)
+    run = make_test_case(
+        tmp_path, "sync", "probe", "--nodes=2", "--set=settings.bug=ack-before-replica-flush", code=1
+    )
     assert [each["copy"] for each in run["measurement"]["copies"] if each["state"] == "broken"] == [
         "a replica's disk"
     ]
 
 
 def test_a_planted_bug_is_caught(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "none", "--set=settings.bug=ack-before-replica-flush", code=1)
+    run = make_test_case(tmp_path, "sync", "none", "--set=settings.bug=ack-before-replica-flush", code=1)
     assert {each["checker"] for each in run["checks"] if each["verdict"] == "failed"} == {"copies"}
 
 
@@ -71,16 +75,16 @@ def test_ctrl_c_heals_the_fault_and_judges_the_history(tmp_path: Path) -> None:
     def has(name: str, text: str) -> bool:
         return any(text in path.read_text() for path in tmp_path.glob(f"run/{name}"))
 
-    argv = [*ACKED, "run", "s.yaml", "--folder=run", "--json"]
+    argv = [*ACKED, "run", "s.yaml", "--directory=run", "--json"]
     with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE) as run:
         try:
-            wait_until(lambda: has("episodes.jsonl", '"shown":true'), "the partition is proven")
+            wait_until(lambda: has("injections.jsonl", '"shown":true'), "the partition is proven")
             wait_until(lambda: has("history.jsonl", '"ok"'), "an operation has succeeded")
             run.send_signal(signal.SIGINT)
             result = json.loads(run.communicate(timeout=300)[0])
         finally:
             run.kill()
     assert (run.returncode, result["interrupted"], result["lost"]) == (130, True, 0)
-    (episode,) = json.loads((tmp_path / "run/results.json").read_text())["episodes"]
-    assert episode["healed"] and all(each["shown"] for each in episode["healed"])
+    (injection,) = json.loads((tmp_path / "run/results.json").read_text())["injections"]
+    assert injection["healed"] and all(each["shown"] for each in injection["healed"])
     assert (tmp_path / "run/report.html").exists()

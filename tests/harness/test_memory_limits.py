@@ -31,12 +31,12 @@ def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch)
     scenario = tmp_path / "s.yaml"
     scenario.write_text("name: small\nbackend: sim\nmode: quorum\ntime_limit_s: 1\n")
     assert command_line.main(["run", str(scenario)]) == 0
-    folder = tmp_path / "runs" / "latest"
-    calls = (folder / "history.jsonl").read_text().count('"call":')
-    with (folder / "history.jsonl").open("a") as file:
+    directory = tmp_path / "runs" / "latest"
+    calls = (directory / "history.jsonl").read_text().count('"call":')
+    with (directory / "history.jsonl").open("a") as file:
         for id_ in range(calls, calls + 2000):  # 20 million elements of 40 bytes
             file.write(f'{{"id":{id_},"process":0,"f":"get","args":[[{"999," * 10_000}1]],"call":1}}\n')
-    argv = [sys.executable, "-m", "harness", "check", str(folder), "--memory-limit", "250"]
+    argv = [sys.executable, "-m", "harness", "check", str(directory), "--memory-limit", "250"]
     ended = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stderr) == (2, "")
     assert "the recorded run does not fit" in ended.stdout

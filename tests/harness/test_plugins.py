@@ -57,14 +57,14 @@ def test_a_plugin_is_loaded_from_a_file_and_load_errors_name_the_file(
 
 
 def test_a_plugin_file_imports_its_helpers_without_shadowing_libraries(tmp_path: Path) -> None:
-    folder = tmp_path / "theirs"
-    folder.mkdir()
-    (folder / "helpers_of_mine.py").write_text("VALUE = 7\n")
-    (folder / "yaml.py").write_text("raise RuntimeError('taken for the library')\n")
-    (folder / "mine.py").write_text(
+    directory = tmp_path / "theirs"
+    directory.mkdir()
+    (directory / "helpers_of_mine.py").write_text("VALUE = 7\n")
+    (directory / "yaml.py").write_text("raise RuntimeError('taken for the library')\n")
+    (directory / "mine.py").write_text(
         "import yaml\nfrom helpers_of_mine import VALUE\nclass Mine: value, dump = VALUE, yaml.safe_dump\n"
     )
-    assert plugins.lookup("acked.systems", f"{folder}/mine.py:Mine").value == 7
+    assert plugins.lookup("acked.systems", f"{directory}/mine.py:Mine").value == 7
 
 
 def test_a_helper_with_the_name_of_a_package_of_ours_is_named(tmp_path: Path, monkeypatch) -> None:

@@ -20,14 +20,14 @@ time.sleep(60)
 """
 
 
-def test_a_scratch_folder_is_removed_on_exit(tmp_path: Path) -> None:
-    with Scratch(tmp_path) as folder:
-        (folder / "deep").mkdir()
-        assert folder.parent == tmp_path
+def test_a_scratch_directory_is_removed_on_exit(tmp_path: Path) -> None:
+    with Scratch(tmp_path) as directory:
+        (directory / "deep").mkdir()
+        assert directory.parent == tmp_path
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_new_scratch_folder_removes_the_one_of_a_killed_process(tmp_path: Path) -> None:
+def test_a_new_scratch_directory_removes_the_one_of_a_killed_process(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", KILLED, str(tmp_path)], stdout=subprocess.PIPE, text=True
     ) as process:
@@ -42,9 +42,9 @@ def test_a_new_scratch_folder_removes_the_one_of_a_killed_process(tmp_path: Path
         assert list(tmp_path.iterdir()) == [mine]
 
 
-def test_cleanup_removes_only_scratch_folders(tmp_path: Path) -> None:
-    with Scratch(tmp_path) as folder:
-        name = folder.name
+def test_cleanup_removes_only_scratch_directories(tmp_path: Path) -> None:
+    with Scratch(tmp_path) as directory:
+        name = directory.name
     others = ["acked-notes", f"{name}-mine", f"my-{name}"]
     for other in others:
         (tmp_path / other).mkdir()
@@ -56,7 +56,7 @@ def test_cleanup_removes_only_scratch_folders(tmp_path: Path) -> None:
     assert (tmp_path / "acked-notes" / "file").exists()
 
 
-def test_a_folder_is_in_use_until_all_holders_release_it(tmp_path: Path) -> None:
+def test_a_directory_is_in_use_until_all_holders_release_it(tmp_path: Path) -> None:
     first, second = hold(tmp_path), hold(tmp_path)
     for descriptor in (first, second):
         with lock_if_unused(tmp_path) as free:
@@ -67,13 +67,13 @@ def test_a_folder_is_in_use_until_all_holders_release_it(tmp_path: Path) -> None
 
 
 def test_a_copy_with_a_similar_name_stays(tmp_path: Path) -> None:
-    with Scratch(tmp_path) as folder:
-        copy = shutil.copytree(folder, tmp_path / "acked-scratch-mybackup")
+    with Scratch(tmp_path) as directory:
+        copy = shutil.copytree(directory, tmp_path / "acked-scratch-mybackup")
     remove_abandoned(tmp_path)
     assert copy.exists()
 
 
-def test_a_new_folder_is_not_taken_for_abandoned_before_it_is_locked(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("harness.files.hold", lambda folder: remove_abandoned(tmp_path) or hold(folder))
-    with Scratch(tmp_path) as folder:
-        assert folder.is_dir()
+def test_a_new_directory_is_not_taken_for_abandoned_before_it_is_locked(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("harness.files.hold", lambda directory: remove_abandoned(tmp_path) or hold(directory))
+    with Scratch(tmp_path) as directory:
+        assert directory.is_dir()

@@ -79,13 +79,13 @@ def test_run_to_completion_raises_the_error_of_its_work_even_if_cancelled(cancel
 def test_a_stray_cancellation_is_an_error_and_a_real_one_propagates() -> None:
     async def main() -> None:
         with (
-            pytest.raises(HarnessError, match="the plug-in gave up by itself"),
-            refuse_stray_cancellation("the plug-in"),
+            pytest.raises(HarnessError, match="the plugin gave up by itself"),
+            refuse_stray_cancellation("the plugin"),
         ):
             raise asyncio.CancelledError
 
         async def waits() -> None:
-            with refuse_stray_cancellation("the plug-in"):
+            with refuse_stray_cancellation("the plugin"):
                 await asyncio.Event().wait()
 
         task = asyncio.create_task(waits())
@@ -94,7 +94,7 @@ def test_a_stray_cancellation_is_an_error_and_a_real_one_propagates() -> None:
         with pytest.raises(asyncio.CancelledError):
             await task
 
-        with pytest.raises(TimeoutError), refuse_stray_cancellation("the plug-in"):
+        with pytest.raises(TimeoutError), refuse_stray_cancellation("the plugin"):
             async with asyncio.timeout(0):
                 await asyncio.Event().wait()
 

@@ -1,6 +1,6 @@
 """What this host can do. A test names what it needs with `pytest.mark.needs`, and is skipped without it.
 
-A need is an ability of the table below, or the name of a program. The trials use none of Acked's code, so that a
+A need is a capability of the table below, or the name of a program. The trials use none of Acked's code, so that a
 defect in Acked fails a test and does not skip it.
 """
 
@@ -19,76 +19,78 @@ _NETWORK = (
 )
 
 
-class Ability(NamedTuple):
-    """`trial` is a shell script that succeeds where the host has the ability. It runs after those of `needs`."""
+class Capability(NamedTuple):
+    """`trial` is a shell script that succeeds where the host has the capability. It runs after those of `needs`."""
 
     trial: str
     why_not: str
     needs: tuple[str, ...] = ()
 
 
-ABILITIES = {
-    "other users": Ability(f"touch f; chown 65534 f; {_NOBODY} true", "this user can't act as another one"),
-    "device files": Ability("mknod zero c 1 5", "this user can't make device files"),
-    "extents": Ability(
+CAPABILITIES = {
+    "other users": Capability(
+        f"touch f; chown 65534 f; {_NOBODY} true", "this user can't act as another one"
+    ),
+    "device files": Capability("mknod zero c 1 5", "this user can't make device files"),
+    "extents": Capability(
         "echo >f; filefrag -e f | grep 'extents* found'",
         "the file system of TMPDIR has no extents",
         ("filefrag",),
     ),
-    "machines": Ability(
+    "machines": Capability(
         f"unshare {_NETWORK} || unshare -Ur {_NETWORK}",
         "this host refuses namespaces with a bridge and a firewall",
         ("ip", "nft"),
     ),
-    "user namespaces": Ability(
+    "user namespaces": Capability(
         f"cd /; $({_NOBODY} echo {_NOBODY}) unshare -Ur {_NETWORK}",
         "this host refuses namespaces to ordinary users",
         ("machines",),
     ),
-    "privileged machines": Ability(
+    "privileged machines": Capability(
         f"grep -q 4294967295 /proc/self/uid_map; unshare {_NETWORK}",
         "machines can't have mounts and users of their own here",
         ("machines", "other users"),
     ),
-    "power cuts": Ability(
+    "power cuts": Capability(
         "test -e /dev/loop-control; mkfs.ext4 -q disk 8M; mkdir top\n"
         "unshare -m sh -c 'mount -t devtmpfs dev /dev; mount -o loop disk top'",
         "this host has no loop devices",
         ("privileged machines", "mkfs.ext4"),
     ),
-    "FUSE": Ability(": <>/dev/fuse", "this host has no FUSE", ("privileged machines", "fusermount3")),
-    "disk faults": Ability(
+    "FUSE": Capability(": <>/dev/fuse", "this host has no FUSE", ("privileged machines", "fusermount3")),
+    "disk faults": Capability(
         "mkdir top; unshare -m sh -ec 'mount -t tracefs trace top; test -d top/events/syscalls'",
         "this kernel can't trace system calls",
         ("power cuts", "FUSE"),
     ),
-    "SSH hosts": Ability(
+    "SSH hosts": Capability(
         "unshare --time true",
         "this kernel has no time namespaces",
         ("power cuts", "sshd", "ssh-keygen", "sudo"),
     ),
-    "PostgreSQL": Ability(
+    "PostgreSQL": Capability(
         "ls /usr/lib/postgresql/*/bin/initdb", "PostgreSQL is not installed", ("other users",)
     ),
-    "MySQL": Ability(
+    "MySQL": Capability(
         'for top in "$ACKED_RELEASES" /var/cache/acked/releases "${XDG_CACHE_HOME:-$HOME/.cache}/acked/releases"\n'
         'do test ! -e "$top/mysql-8.4.2" || exit 0; done; false',
         "MySQL is not installed: run `acked system install mysql 8.4.2`",
     ),
-    "oracles": Ability('test -n "$ACKED_ORACLES"', "ACKED_ORACLES names no histories with known verdicts"),
+    "oracles": Capability('test -n "$ACKED_ORACLES"', "ACKED_ORACLES names no histories with known verdicts"),
 }
 
 
 @functools.cache
 def lacks(need: str) -> str | None:
     """Return why this host can't meet a need, or None."""
-    if (ability := ABILITIES.get(need)) is None:
+    if (capability := CAPABILITIES.get(need)) is None:
         return None if shutil.which(need, path=_PATH) else f"{need} is not installed"
-    if why := next(filter(None, map(lacks, ability.needs)), None):
+    if why := next(filter(None, map(lacks, capability.needs)), None):
         return why
     env = os.environ | {"PATH": _PATH, "PYTHON": sys.executable}
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         done = subprocess.run(
-            ["sh", "-ec", ability.trial], cwd=folder, env=env, capture_output=True, check=False
+            ["sh", "-ec", capability.trial], cwd=directory, env=env, capture_output=True, check=False
         )
-    return ability.why_not if done.returncode else None
+    return capability.why_not if done.returncode else None

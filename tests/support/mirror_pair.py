@@ -17,18 +17,18 @@ SECRET = "0123456789abcdef"  # noqa: S105
 
 
 class Pair:
-    """Two sides and their witness, below one folder. `fields` go into their files."""
+    """Two sides and their witness, below one directory. `fields` go into their files."""
 
-    def __init__(self, folder: Path, **fields: Any) -> None:
+    def __init__(self, directory: Path, **fields: Any) -> None:
         with socket.create_server((A, 0)) as free:
             self.port: int = free.getsockname()[1]
-        self.folder = folder
+        self.directory = directory
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         # The long lease keeps a busy host from deposing the primary.
         self.fields = {"application": ["sleep", "infinity"], "lease_ms": 4000, **fields}
 
     def file(self, name: str) -> Path:
-        home = self.folder / name
+        home = self.directory / name
         home.mkdir(exist_ok=True)
         fields = {"sides": [A, B], "witness": WITNESS, "port": self.port, "secret": SECRET, **self.fields}
         fields |= {"data": str(home / "data"), "mount": str(home / "mount")}
@@ -70,16 +70,16 @@ class Pair:
         """Return the mount of a side, once it is there."""
         pid = self.processes[name].pid
         wait_until(lambda: "acked-mirror" in Path(f"/proc/{pid}/mounts").read_text(), f"{name} mounts")
-        return Path(f"/proc/{pid}/root{self.folder}/{name}/mount")
+        return Path(f"/proc/{pid}/root{self.directory}/{name}/mount")
 
     def files(self, name: str) -> Path:
-        return self.folder / name / "data" / "files"
+        return self.directory / name / "data" / "files"
 
 
 @contextlib.contextmanager
-def running(folder: Path, **fields: Any) -> Iterator[Pair]:
+def running(directory: Path, **fields: Any) -> Iterator[Pair]:
     """Yield a pair in which A leads, and B is in sync."""
-    pair = Pair(folder, **fields)
+    pair = Pair(directory, **fields)
     try:
         pair.start(A, B, WITNESS)
         assert pair.ask(A, "force")
@@ -89,11 +89,11 @@ def running(folder: Path, **fields: Any) -> Iterator[Pair]:
         pair.kill(*list(pair.processes))
 
 
-def tree(folder: Path) -> dict[str, tuple[int, int, int, bytes | None]]:
-    """Return the mode, owner, group and content of everything in a folder."""
+def tree(directory: Path) -> dict[str, tuple[int, int, int, bytes | None]]:
+    """Return the mode, owner, group and content of everything in a directory."""
     found = {}
-    for path in folder.rglob("*"):
+    for path in directory.rglob("*"):
         status = path.lstat()
         content = path.read_bytes() if path.is_file() else None
-        found[str(path.relative_to(folder))] = (status.st_mode, status.st_uid, status.st_gid, content)
+        found[str(path.relative_to(directory))] = (status.st_mode, status.st_uid, status.st_gid, content)
     return found

@@ -1,6 +1,6 @@
 """A primary and a replica as an operator runs them: from their own files, on loopback, and without Acked.
 
-`follow` reads the steps from the text of a remedy, and fails on a sentence that it does not understand.
+`follow` reads the steps from the text of a fix, and fails on a sentence that it does not understand.
 """
 
 import contextlib
@@ -43,26 +43,24 @@ def pair(kind, text):
         yield primary, replica
 
 
-def steps(remedy):
+def steps(fix):
     """Yield the sentence and the typed lines of each step."""
-    for sentence, typed in re.findall(
-        r"^# \d+\. (.*\n(?:# {4}\S.*\n)*)((?:# {8}.*\n)*)", remedy, re.MULTILINE
-    ):
+    for sentence, typed in re.findall(r"^# \d+\. (.*\n(?:# {4}\S.*\n)*)((?:# {8}.*\n)*)", fix, re.MULTILINE):
         yield " ".join(sentence.replace("#", "").split()), [line[1:].strip() for line in typed.splitlines()]
 
 
-def follow(remedy, primary, replica):
-    """Do what the comments of a remedy say."""
+def follow(fix, primary, replica):
+    """Do what the comments of a fix say."""
     places = {
         "every node": (replica, primary),
         "each replica": (replica,),
         "one node": (replica,),
         "the primary only": (primary,),
     }
-    for sentence, typed in steps(remedy):
+    for sentence, typed in steps(fix):
         where, action = re.fullmatch(r"On (.*?)(?: in turn)?, (.*)", sentence).groups()
         for server in places[where]:
-            server.do(action, typed, remedy)
+            server.do(action, typed, fix)
 
 
 class Server:
@@ -73,7 +71,7 @@ class Server:
 
     def __init__(self, address, stack):
         self.address, self._stack = address, stack
-        # Only its owner can enter pytest's folder, and the servers refuse to run as root.
+        # Only its owner can enter pytest's directory, and the servers refuse to run as root.
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         if _USER:
             shutil.chown(self.home, _USER["user"])
@@ -85,15 +83,15 @@ class Server:
         env = {"PATH": f"{search_path()}:{newest}", "HOME": str(self.home), "LANG": "C.UTF-8", **secret}
         self._as_owner = {"cwd": self.home, "env": env, "stderr": self._log, "text": True, **_USER}
 
-    def do(self, action, typed, remedy):
+    def do(self, action, typed, fix):
         if action.startswith("append this file"):
-            self.append(remedy + "\n".join(typed))
+            self.append(fix + "\n".join(typed))
         elif action.startswith("restart the server"):
             self.stop()
             self.start()
             self.ask(*typed)
         elif action.startswith("run in a shell"):
-            self.append(remedy, "FILE")
+            self.append(fix, "FILE")
             self.run(*shlex.split(*typed))
         elif action.startswith("run in "):
             self.ask(*typed)
@@ -159,13 +157,13 @@ class Redis(Server):
     def argv(self):
         return "redis-server", self.file
 
-    def do(self, action, typed, remedy):
+    def do(self, action, typed, fix):
         if stop := re.search("removed CONFIG, first delete that line, run (.*), and start", action):
             self.file.write_text(self.file.read_text().replace('rename-command CONFIG ""', ""))
             self.ask(stop[1])
             self.process.wait(PATIENCE_S)
             self.start()
-        super().do(action, typed, remedy)
+        super().do(action, typed, fix)
 
     def ask(self, *commands):
         client = ("redis-cli", "-e", "-h", self.address, "-p", str(PORT))
@@ -190,9 +188,9 @@ class MySQL(Server):
     )
 
     def create(self, text, primary):
-        folders = f"datadir = {self.home}/data\ntmpdir = {self.home}\nsocket = {self.home}/socket"
+        directories = f"datadir = {self.home}/data\ntmpdir = {self.home}\nsocket = {self.home}/socket"
         address = f"bind_address = {self.address}\nport = {PORT}\nloose_mysqlx = 0\nskip_name_resolve"
-        self.append(f"[mysqld]\nserver_id = {self.address[-1]}\n{folders}\n{address}\n")
+        self.append(f"[mysqld]\nserver_id = {self.address[-1]}\n{directories}\n{address}\n")
         self.append("loose_innodb_redo_log_capacity = 16M\n")
         account = f"CREATE USER me IDENTIFIED BY '{PASSWORD}';\nGRANT ALL ON *.* TO me;\n"
         self.append(f"SET sql_log_bin = 0;\nFLUSH PRIVILEGES;\n{account}CREATE DATABASE shop;\n", "init.sql")
@@ -220,7 +218,7 @@ class MySQL(Server):
         self.ask(self.link.format(primary.address, PORT, PASSWORD), "START REPLICA")
 
     def argv(self):
-        return f"{releases.installed('mysql', '8.4.2').folder}/bin/mysqld", f"--defaults-file={self.file}"
+        return f"{releases.installed('mysql', '8.4.2').directory}/bin/mysqld", f"--defaults-file={self.file}"
 
     def ask(self, *statements):
         login = {"host": self.address, "port": PORT, "user": "me", "password": PASSWORD, "database": "shop"}
@@ -277,11 +275,11 @@ binlog_format = ROW
     def replicate(self, primary):
         pass
 
-    def do(self, action, typed, remedy):
+    def do(self, action, typed, fix):
         if action.startswith("delete these from wsrep_provider_options"):
             self.file.write_text(re.sub(rf"({'|'.join(typed)})=\w+;?", "", self.file.read_text()))
         else:
-            super().do(action, typed, remedy)
+            super().do(action, typed, fix)
 
 
 class PostgreSQL(Server):
@@ -353,14 +351,14 @@ class Patroni(PostgreSQL):
     def argv(self):
         return "patroni", self.file
 
-    def do(self, action, typed, remedy):
+    def do(self, action, typed, fix):
         if action.startswith("delete these from postgresql.parameters in patroni.yml"):
             file = yaml.safe_load(self.file.read_text())
             for name in typed:
                 file["postgresql"]["parameters"].pop(name, None)
             self.file.write_text(yaml.safe_dump(file))
         else:
-            super().do(action, typed, remedy)
+            super().do(action, typed, fix)
 
     def write(self, numbers):
         self.wait(lambda: self.ask("SELECT NOT pg_is_in_recovery()"), "the leader")

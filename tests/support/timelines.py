@@ -3,19 +3,24 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.api import Episode, History, Verdict
+from harness.api import History, Injection, Verdict
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, RunResult
 from harness.report.timeline import build
 
 
 def timeline_of(
-    history: History, causes: Sequence[RootCause] = (), episodes: Sequence[Episode] = ()
+    history: History, causes: Sequence[RootCause] = (), injections: Sequence[Injection] = ()
 ) -> build.Timeline | None:
     """Return the timeline of a run that recorded no node events and no status samples."""
     recording = Recording(Path("/nonexistent"))
     recording.history = history
     result = RunResult(
-        name="r", verdict=Verdict.PASSED, mode="async", seed=0, causes=tuple(causes), episodes=tuple(episodes)
+        name="r",
+        verdict=Verdict.PASSED,
+        mode="async",
+        seed=0,
+        causes=tuple(causes),
+        injections=tuple(injections),
     )
     return build.of_run(recording, result, None)

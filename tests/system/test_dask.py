@@ -16,7 +16,7 @@ import pytest
 
 from harness.api import Mode, UsageError, Verdict
 from harness.batch.attempts import Attempts
-from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unjudged
+from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import DaskWorkers
 from harness.history.record.summary import summarise
@@ -44,9 +44,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         yield made
 
 
-def acked(cluster: Any, folder: Path, *args: str) -> dict[str, Any]:
+def acked(cluster: Any, directory: Path, *args: str) -> dict[str, Any]:
     command = [sys.executable, "-m", "harness", *args, "--scheduler", cluster.scheduler_address, "--json"]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
     assert "2 at a time" in done.stderr, done.stderr
     return json.loads(done.stdout)
 
@@ -55,7 +55,7 @@ def test_the_runs_of_a_verification_come_back_with_their_pages(cluster: Any, tmp
     options = ("--backend", "sim", "--mode", "quorum", "--scenario", "none", "--time-limit", "2")
     result = acked(cluster, tmp_path, "verify", *options)
     assert result["verdict"] == "passed", result["headline"]
-    run = Path(result["folder"], result["cells"][0]["example"]["folder"])
+    run = Path(result["directory"], result["test_cases"][0]["example"]["directory"])
     assert {"report.html", "scenario.yaml", "evidence"} <= {each.name for each in run.iterdir()}
 
 
@@ -65,7 +65,7 @@ def test_a_search_finds_and_shrinks_a_bug_on_a_dask_cluster(cluster: Any, tmp_pa
     shortest = result["findings"][0]["shortest"]
     assert (shortest["complete"], shortest["faults"]) == (True, 0)
     assert shortest["operations"] <= 10
-    assert Path(result["folder"], shortest["run"], "report.html").is_file()
+    assert Path(result["directory"], shortest["run"], "report.html").is_file()
 
 
 def test_no_run_is_lost_when_a_worker_is_killed(cluster: Any) -> None:
@@ -101,22 +101,25 @@ def test_a_run_that_is_queued_in_the_cluster_does_not_count_as_hung(tmp_path: Pa
     class Busy:
         async def simulate(self, request: SimulationRequest) -> SimulationReply:
             await asyncio.sleep(2 * request.limit_s)
-            return SimulationReply(summary=summarise(unjudged(SHORT), folder=None))
+            return SimulationReply(summary=summarise(unchecked_result(SHORT), directory=None))
 
-    planned = PlannedRun(name="a", cell="a", scenario=SHORT, limit_s=0.01)
+    planned = PlannedRun(name="a", test_case="a", scenario=SHORT, limit_s=0.01)
     assert not asyncio.run(Attempts(Interrupts(), remote=Busy()).make(planned, tmp_path / "a", math.inf)).hung
 
 
 @pytest.mark.parametrize("name", ["../outside", "{place}/outside"])
-def test_a_worker_cannot_write_outside_the_folder_of_its_run(tmp_path: Path, name: str) -> None:
+def test_a_worker_cannot_write_outside_the_directory_of_its_run(tmp_path: Path, name: str) -> None:
     reply = SimulationReply(
-        summary=summarise(unjudged(SHORT), folder=None), files={name.format(place=tmp_path): b""}
+        summary=summarise(unchecked_result(SHORT), directory=None), files={name.format(place=tmp_path): b""}
     )
 
     class Hostile:
         async def simulate(self, request: SimulationRequest) -> SimulationReply:
             return reply
 
-    maker, planned = Attempts(Interrupts(), remote=Hostile()), PlannedRun(name="a", cell="a", scenario=SHORT)
+    maker, planned = (
+        Attempts(Interrupts(), remote=Hostile()),
+        PlannedRun(name="a", test_case="a", scenario=SHORT),
+    )
     summary = asyncio.run(maker.make(planned, tmp_path / "a", math.inf)).summary
     assert (summary.verdict, (tmp_path / "outside").exists()) == (Verdict.ERROR, False)

@@ -23,7 +23,7 @@ from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.history.record.result import RunResult
-from harness.history.record.run_directory import CELLS, PROGRESS_FILE, RESULTS_FILE
+from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, TEST_CASES
 from harness.report import batch_report, run_page
 from harness.verdict import Verdict, exit_code, merge
 
@@ -57,25 +57,25 @@ def command(
 ) -> int:
     patterns = log_patterns.compiled(log_pattern)
     run = steps.open_run(path, trust=trust)
-    if (run.folder / BATCH_FILE).is_file():
+    if (run.directory / BATCH_FILE).is_file():
         if time_limit_s or memory_limit_mb or patterns:
             raise UsageError(
                 f"{path}: --time-limit, --memory-limit and --log-pattern apply only to a run; "
-                f"the runs of this batch are in {run.folder / CELLS}"
+                f"the runs of this batch are in {run.directory / TEST_CASES}"
             )
-        return _check_batch(run.folder, as_json=as_json)
-    batch_directory.refuse_old_format(run.folder)
-    if (run.folder / PROGRESS_FILE).is_file():
+        return _check_batch(run.directory, as_json=as_json)
+    batch_directory.refuse_old_format(run.directory)
+    if (run.directory / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
-            f"unless that is `acked nightly`, add --resume {run.folder}"
+            f"unless that is `acked nightly`, add --resume {run.directory}"
         )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
     result = run_analysis.analyse(run, limits=limits)
     if patterns:
-        check = log_patterns.search(log_patterns.logs_of_run(run.folder), patterns, run.mask)
+        check = log_patterns.search(log_patterns.logs_of_run(run.directory), patterns, run.mask)
         result = run_analysis.with_checks(result, [check])
-    difference = _compare_with_recorded(result, run.folder)
+    difference = _compare_with_recorded(result, run.directory)
     result = _with_warning(result, difference)
     if difference and not run.has_history:  # the existing files are the only evidence, or belong to the user
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
@@ -83,31 +83,33 @@ def command(
         check.checker == run_analysis.READING for check in result.checks
     ):  # the page needs the history, too
         result = _with_warning(result, "the reports were not rewritten, because the run does not fit")
-    elif not os.access(run.folder, os.W_OK):
+    elif not os.access(run.directory, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
-    elif failure := _rewrite(run.folder, partial(run_page.write_run, run, result)):
+    elif failure := _rewrite(run.directory, partial(run_page.write_run, run, result)):
         result = replace(
             result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
         )
     return steps.print_run(result, run, as_json=as_json)
 
 
-def _check_batch(folder: Path, *, as_json: bool) -> int:
-    result = json_lines.read_record(folder / BATCH_FILE, BatchResult)
+def _check_batch(directory: Path, *, as_json: bool) -> int:
+    result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
     problem: str | None = _READ_ONLY
-    if os.access(folder, os.W_OK) and (problem := _rewrite(folder, partial(batch_report.write, folder))):
+    if os.access(directory, os.W_OK) and (
+        problem := _rewrite(directory, partial(batch_report.write, directory))
+    ):
         result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
     lines = [f"{result.verdict.upper()}: {result.headline}", f"  {result.about}"]
     if problem:
         result = replace(result, warnings=(*result.warnings, problem))
         lines.append(f"  warning: {problem}")
-    print_result(result, [*lines, steps.last_line(folder, "report")], as_json=as_json)
+    print_result(result, [*lines, steps.last_line(directory, "report")], as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 
-def _rewrite(folder: Path, write: Callable[[], Path]) -> str | None:
+def _rewrite(directory: Path, write: Callable[[], Path]) -> str | None:
     """Write the reports, and return the error message if that fails."""
-    files.resume(folder)
+    files.resume(directory)
     return steps.try_saving(write)
 
 
@@ -115,13 +117,13 @@ def _with_warning(result: RunResult, warning: str | None) -> RunResult:
     return replace(result, warnings=(warning, *result.warnings)) if warning else result
 
 
-def _compare_with_recorded(result: RunResult, folder: Path) -> str | None:
+def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
     """Return a warning unless the run recorded the same verdict, headline and outcome of each check."""
     start = "this result comes from `acked check`"
-    if not (folder / RESULTS_FILE).exists():
+    if not (directory / RESULTS_FILE).exists():
         return f"{start}; the run itself recorded no result"
     try:
-        recorded = json_lines.read_record(folder / RESULTS_FILE, RunResult)
+        recorded = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     except DamagedError as error:
         return f"{start}; the recorded result is unreadable: {error}"
     old, new = _outcomes(recorded), _outcomes(result)

@@ -18,7 +18,7 @@ from harness import plugins
 from harness.api.backend import Backend
 from harness.api.machine import Check
 from harness.api.system import System
-from harness.batch.availability import trial_folder
+from harness.batch.availability import trial_directory
 from harness.cli import options
 from harness.cli.display import Coloured, Display, print_result
 from harness.errors import AckedError
@@ -34,7 +34,7 @@ _MEASURE_S = 0.3
 
 @click.command(help=__doc__)
 @click.option(
-    "--results", type=options.PATH, default=Path("runs"), help="The folder that will hold the runs."
+    "--results", type=options.PATH, default=Path("runs"), help="The directory that will hold the runs."
 )
 @options.as_json
 def command(*, results: Path, as_json: bool) -> int:
@@ -60,11 +60,11 @@ def command(*, results: Path, as_json: bool) -> int:
 
 
 def examine(results: Path) -> Iterator[Check]:
-    """Check the host, and the disk that will hold the folder `results`. This takes a few seconds."""
+    """Check the host, and the disk that will hold the directory `results`. This takes a few seconds."""
     yield Check("Python", True, platform.python_version(), needed=True)
     setpriv, advice = (
         shutil.which("setpriv"),
-        "stops cells when `acked verify` dies: apt-get install util-linux",
+        "stops test cases when `acked verify` dies: apt-get install util-linux",
     )
     yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
@@ -92,22 +92,22 @@ def _systems() -> Iterator[Check]:
 
 
 def _trial(results: Path) -> Iterator[Check]:
-    """Try local machines as `acked verify` does before its first cell, and measure the disk."""
+    """Try local machines as `acked verify` does before its first test case, and measure the disk."""
     local = plugins.make(Backend, scenario.DEFAULT_BACKEND)
     try:
-        local.refuse_folder(results)
-        scratch = trial_folder(results)
+        local.refuse_directory(results)
+        scratch = trial_directory(results)
     except AckedError as error:
         yield Check("results", False, str(error), needed=True)
         scratch = Scratch()
-    with scratch as folder:
-        yield from local.probe_host(folder)
-        rate, free = _flushes_per_second(folder), shutil.disk_usage(folder).free
+    with scratch as directory:
+        yield from local.probe_host(directory)
+        rate, free = _flushes_per_second(directory), shutil.disk_usage(directory).free
     advice = "verdicts stay correct, but latencies mean little; use a faster disk or fewer --jobs"
     yield _check("disk flushes", rate >= ENOUGH_FLUSHES_PER_SECOND, f"{rate:.0f} a second", advice)
-    advice = "free some space, or choose another folder with --results"
+    advice = "free some space, or choose another directory with --results"
     yield _check(
-        "free space", free >= ENOUGH_FREE_BYTES, f"{free / 2**30:.1f} GiB at {folder.parent}", advice
+        "free space", free >= ENOUGH_FREE_BYTES, f"{free / 2**30:.1f} GiB at {directory.parent}", advice
     )
 
 
@@ -115,9 +115,9 @@ def _check(what: str, ok: bool, detail: str, advice: str) -> Check:
     return Check(what, ok, detail if ok else f"{detail}: {advice}")
 
 
-def _flushes_per_second(folder: Path) -> float:
-    """Measure how often the folder's disk can write and flush 4 KiB."""
-    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+def _flushes_per_second(directory: Path) -> float:
+    """Measure how often the directory's disk can write and flush 4 KiB."""
+    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
         began, flushes = time.monotonic(), 0
         while (elapsed_s := time.monotonic() - began) < _MEASURE_S:
             file.write(bytes(4096))

@@ -21,13 +21,13 @@ from harness.verdict import ExitCode
 @options.as_json
 def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     run = Recording(run_directory.find(path))
-    source = run.folder / run_directory.HISTORY_FILE
+    source = run.directory / run_directory.HISTORY_FILE
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:
         raise UsageError(f"{path}: there is no {source.name}; name the directory of a run that has started")
     if file.exists() and file.samefile(source):
         raise UsageError(f"{file}: is the history itself; name another file with --out")
-    if file.exists() and run.folder in file.resolve().parents:
+    if file.exists() and run.directory in file.resolve().parents:
         raise UsageError(f"{file}: already exists; name another file with --out")
     history = run.history
     export(history, file, target)

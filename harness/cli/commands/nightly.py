@@ -1,8 +1,8 @@
-"""Run a plan of scenarios within a time budget, and say what changed since the last night.
+"""Run a plan of scenarios within a time budget, and say what changed since the last nightly run.
 
-The same command resumes a night that was killed or interrupted. It also writes index.html in the results
+The same command resumes a nightly run that was killed or interrupted. It also writes index.html in the results
 directory, a history page with a row for each test case and a column for each nightly run.
---system and --backend replace the lists of every entry, and --set changes every cell.
+--system and --backend replace the lists of every entry, and --set changes every test case.
 """
 
 from collections.abc import Sequence
@@ -21,14 +21,14 @@ from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
-from harness.errors import FolderError, NodeError, UsageError
+from harness.errors import DirectoryError, NodeError, UsageError
 from harness.files import hold
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.summary import CommandFailure
 from harness.nightly import directories, history_cache, history_page
-from harness.nightly.history import NightHistory
-from harness.nightly.plan import USUAL_SHRINK, CellList, NightPlan, load_plan
-from harness.nightly.schedule import NightSuite
+from harness.nightly.history import NightlyHistory
+from harness.nightly.plan import USUAL_SHRINK, NightlyPlan, TestCaseList, load_plan
+from harness.nightly.schedule import NightlySuite
 from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
@@ -46,39 +46,47 @@ def _name(text: str) -> str:
 
 @click.command(help=__doc__)
 @click.argument("path", metavar="PLAN", type=options.PATH)
-@click.option("--night", "name", type=_name, metavar="NAME", help="Name the night. [default: its start time]")
-@click.option("--list", "only_list", is_flag=True, help="Run nothing; check the plan and list its cells.")
-@batch_options.add(results="nights")
+@click.option(
+    "--name", "name", type=_name, metavar="NAME", help="Name the nightly run. [default: its start time]"
+)
+@click.option(
+    "--list", "only_list", is_flag=True, help="Run nothing; check the plan and list its test cases."
+)
+@batch_options.add(results="nightly")
 def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: bool) -> int:
     plan = _plan(path, batch, runs=not only_list)
     if only_list:
-        cells = [each.cell for each in plan.cells]
-        print_result(CellList(tuple(cells)), (cell.name for cell in cells), as_json=batch.as_json)
+        test_cases = [each.test_case for each in plan.test_cases]
+        print_result(
+            TestCaseList(tuple(test_cases)),
+            (test_case.name for test_case in test_cases),
+            as_json=batch.as_json,
+        )
         return ExitCode.PASSED
     root = batch.results.resolve()
     if batch.resume and name:
-        raise UsageError("--resume names the night's folder, so leave out --night")
+        raise UsageError("--resume names the nightly run's directory, so leave out --name")
     if batch.resume:
         batch_directory.refuse_old_format(batch.resume)
-        if batch.resume.resolve() not in directories.nights_in(batch.resume.resolve().parent):
+        if batch.resume.resolve() not in directories.nightly_runs_in(batch.resume.resolve().parent):
             raise UsageError(
-                f"--resume {batch.resume}: not a night; to begin one there, use --results and --night"
+                f"--resume {batch.resume}: not a nightly run; to begin one there, use --results and --name"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
     for each in sorted(root.glob("*")):  # skipping an old nightly run would hide its failing seeds
         batch_directory.refuse_old_format(each)
     with batch_directory.lock(root) as mine:
         if not mine:
-            error = f"a night is already running in {root}, so this start does nothing"
+            error = f"a nightly run is already running in {root}, so this start does nothing"
             busy = CommandFailure(verdict=Verdict.INCONCLUSIVE, error=error, exit_code=ExitCode.INCONCLUSIVE)
             print_result(busy, [error], as_json=batch.as_json)
             return ExitCode.INCONCLUSIVE
         history_page.refuse_foreign_page(root)
-        remote = batches.check([cell.scenario for cell in plan.cells], batch, root)
+        remote = batches.check([test_case.scenario for test_case in plan.test_cases], batch, root)
         plan, display = plan.fit_to_host(), Display(stderr=batch.as_json)
         try:
-            folder, record = _open(root, plan, name)
-            result = _run(plan, folder, record, batch=batch, remote=remote, display=display)
+            directory, record = _open(root, plan, name)
+            result = _run(plan, directory, record, batch=batch, remote=remote, display=display)
         finally:
             failure = _write_history(root, plan, link_runs=True)
     if failure:
@@ -89,7 +97,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     return batches.exit_code_of(result, batch)
 
 
-def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
+def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
     """Read the plan. If the command `runs` it, a server is asked once about each configuration."""
     asked: dict[str, Sequence[Override]] = {}
 
@@ -110,19 +118,19 @@ def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightPlan:
     )
 
 
-def _open(root: Path, plan: NightPlan, name: str | None) -> tuple[Path, BatchRecord]:
+def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchRecord]:
     now = datetime.now(UTC)
     try:
-        return directories.open_night(root, plan, name, now)
-    except FolderError:  # the disk is full, perhaps with runs that the plan no longer keeps
-        if nights := directories.nights_in(root):
-            history_cache.recall_and_prune(nights, plan, now)
-        return directories.open_night(root, plan, name, now)
+        return directories.open_nightly_run(root, plan, name, now)
+    except DirectoryError:  # the disk is full, perhaps with runs that the plan no longer keeps
+        if nightly_runs := directories.nightly_runs_in(root):
+            history_cache.recall_and_prune(nightly_runs, plan, now)
+        return directories.open_nightly_run(root, plan, name, now)
 
 
 def _run(
-    plan: NightPlan,
-    folder: Path,
+    plan: NightlyPlan,
+    directory: Path,
     record: BatchRecord,
     *,
     batch: BatchOptions,
@@ -130,46 +138,53 @@ def _run(
     display: Display,
 ) -> BatchResult:
     """Run the plan, unless this nightly run has already finished. Then write its reports."""
-    hold(folder)
-    earlier, pruner = _recall(folder, plan, display)
-    night = batch_directory.read(folder)
-    suite = NightSuite(plan, night, earlier)
+    hold(directory)
+    earlier, pruner = _recall(directory, plan, display)
+    nightly_run = batch_directory.read(directory)
+    suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
         # This page stays if the process is killed. It has no links to runs, which may be deleted at any time.
-        _write_history(folder.parent, plan, link_runs=False)
+        _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
         verb, left = "resumes" if record.starts > 1 else "begins", clock(plan.budget_s - record.spent_s)
         display.say(
-            f"Night {folder.name} {verb}: {plural(len(plan.cells), 'cell')}, {jobs} at a time, {left} left"
+            f"Nightly run {directory.name} {verb}: {plural(len(plan.test_cases), 'test case')}, "
+            f"{jobs} at a time, {left} left"
         )
-        for cell in (each for each in plan.cells if each.least_s >= plan.budget_s):
-            display.say(f"{cell.name} can't run: a run takes {cell.least_s:g} s, so raise the budget")
+        for test_case in (each for each in plan.test_cases if each.least_s >= plan.budget_s):
+            display.say(
+                f"{test_case.name} can't run: a run takes {test_case.least_s:g} s, so raise the budget"
+            )
         settings = RunnerSettings(
             jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
         )
-        progress = BatchProgress(display, folder, record, total=None, jobs=jobs)
-        night = batches.work(suite, progress, settings, batch, remote)
-    return batches.save(suite.conclude(night))
+        progress = BatchProgress(display, directory, record, total=None, jobs=jobs)
+        nightly_run = batches.work(suite, progress, settings, batch, remote)
+    return batches.save(suite.conclude(nightly_run))
 
 
-def _write_history(root: Path, plan: NightPlan, *, link_runs: bool) -> str | None:
+def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | None:
     """Write the history page. If that fails, print and return the error message."""
-    nights = history_cache.recall_all(root, plan)
-    return steps.try_saving(lambda: history_page.write(root, plan.name, nights, link_runs=link_runs))
+    nightly_runs = history_cache.recall_all(root, plan)
+    return steps.try_saving(lambda: history_page.write(root, plan.name, nightly_runs, link_runs=link_runs))
 
 
-def _recall(folder: Path, plan: NightPlan, display: Display) -> tuple[NightHistory, Pruner]:
-    nights = directories.nights_in(folder.parent)
-    for path in directories.unreadable_in(folder.parent):
-        display.say(f"{path} can't be read, so that night is neither compared nor pruned")
-    if nights[-1] != folder:
-        display.say(f"{nights[-1]} has a later start time, so that night still counts as the newest")
-    return history_cache.recall_and_prune(nights[: nights.index(folder) + 1], plan, datetime.now(UTC))
+def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[NightlyHistory, Pruner]:
+    nightly_runs = directories.nightly_runs_in(directory.parent)
+    for path in directories.unreadable_in(directory.parent):
+        display.say(f"{path} can't be read, so that nightly run is neither compared nor pruned")
+    if nightly_runs[-1] != directory:
+        display.say(
+            f"{nightly_runs[-1]} has a later start time, so that nightly run still counts as the newest"
+        )
+    return history_cache.recall_and_prune(
+        nightly_runs[: nightly_runs.index(directory) + 1], plan, datetime.now(UTC)
+    )
 
 
-def _provision(suite: NightSuite) -> None:
-    """Make the shared machines. If they do not come up, the night goes on, so that its report says why."""
+def _provision(suite: NightlySuite) -> None:
+    """Make the shared machines. If they do not come up, the nightly run goes on, so that its report says why."""
     try:
         steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:

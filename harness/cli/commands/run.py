@@ -1,6 +1,6 @@
 """Run scenarios and judge them.
 
-A SCENARIO is a file, the folder of a recorded run, or the name of an example scenario or a known issue that
+A SCENARIO is a file, the directory of a recorded run, or the name of an example scenario or a known issue that
 `acked list scenarios` shows. A simulation repeats exactly. On real machines the timing varies, so use --times to
 see how often a violation recurs.
 """
@@ -55,8 +55,10 @@ class _Source(NamedTuple):
 @options.config
 @options.trust
 @options.exit_codes
-@click.option("--folder", type=options.FOLDER, help="Save the run in this empty folder, not below --results.")
-@click.option("--steered", type=int, hidden=True, help="The descriptor of the pytest plug-in's socket.")
+@click.option(
+    "--directory", type=options.DIRECTORY, help="Save the run in this empty directory, not below --results."
+)
+@click.option("--steered", type=int, hidden=True, help="The descriptor of the pytest plugin's socket.")
 @batch_options.add()
 def command(
     *,
@@ -66,7 +68,7 @@ def command(
     repeat: int,
     times: int,
     trust: bool,
-    folder: Path | None,
+    directory: Path | None,
     steered: int | None,
 ) -> int:
     if batch.hosts and not batch.backends:
@@ -80,22 +82,22 @@ def command(
         built = [_build(source, changes, batch, trust=trust) for source in sources]
     except PluginError as error:
         raise steps.with_traceback(
-            error, steps.new_folder(batch.results, "run", 0, exactly=folder)
+            error, steps.new_directory(batch.results, "run", 0, exactly=directory)
         ) from error
     if len(sources) == repeat == times == 1 and not needs_batch:
-        return _run_here(sources[0], built[0], changes, batch, folder=folder, steered=steered)
+        return _run_here(sources[0], built[0], changes, batch, directory=directory, steered=steered)
     if repeat > 1 and times > 1:
         raise UsageError("--repeat changes the seed, and --times keeps it: choose one")
-    if folder and batch.resume:
-        raise UsageError("--resume names the folder, so leave out --folder")
+    if directory and batch.resume:
+        raise UsageError("--resume names the directory, so leave out --directory")
     scenarios = [scenario for scenario, *_ in built]
     names = [each.name for each in scenarios]
-    if len(set(names)) < len(names):  # the failures of a night can come from one scenario
+    if len(set(names)) < len(names):  # the failures of a nightly run can come from one scenario
         names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", each.path.stem) for each in sources]
     runs = [run for each in zip(names, scenarios, strict=True) for run in _planned(*each, repeat, times)]
     suite = ListedRuns(runs, until_failed=repeat > 1)
     name, jobs = (names[0], 1) if len(names) == 1 else ("run", None)
-    chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, folder=folder)
+    chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, directory=directory)
     return batches.execute(suite, batch, chosen)
 
 
@@ -119,11 +121,11 @@ def _build(
     return build([*changes, *answers]) if answers else built
 
 
-def _planned(cell: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
+def _planned(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
     for number in range(max(repeat, times)):
         seed = scenario.seed + number * (repeat > 1)
         suffix = f"-s{seed}" if repeat > 1 else f"-{number + 1}" if times > 1 else ""
-        yield PlannedRun(name=cell + suffix, cell=cell, scenario=replace(scenario, seed=seed))
+        yield PlannedRun(name=test_case + suffix, test_case=test_case, scenario=replace(scenario, seed=seed))
 
 
 def _run_here(
@@ -132,16 +134,16 @@ def _run_here(
     changes: Sequence[Override],
     batch: BatchOptions,
     *,
-    folder: Path | None,
+    directory: Path | None,
     steered: int | None,
 ) -> int:
     """Make one run in this process. The runner does the same for each run of a batch."""
     (scenario, system, workload), text, as_json = built, source.content, batch.as_json
     on_hosts = batch.hosts.hosts if batch.hosts else None
     backend = assembly.backend(scenario, on_hosts)
-    backend.refuse_folder(folder or batch.results)
+    backend.refuse_directory(directory or batch.results)
     steps.provision([(scenario.backend, scenario.nodes)])
-    folder = steps.new_folder(batch.results, scenario.name, scenario.seed, exactly=folder)
+    directory = steps.new_directory(batch.results, scenario.name, scenario.seed, exactly=directory)
     if (
         not isinstance(text, str)
         or changes
@@ -149,8 +151,8 @@ def _run_here(
         or any(name not in text for name in files_named(scenario))
     ):
         text = scenario_file.dump(scenario)  # the saved copy needs the overrides, and absolute paths
-    files.write(folder / "scenario.yaml", text.encode())
-    run = Recording(folder, scenario, system, workload)
+    files.write(directory / "scenario.yaml", text.encode())
+    run = Recording(directory, scenario, system, workload)
     sys.stdout.flush()
     try:
         backend.enter()
@@ -160,13 +162,13 @@ def _run_here(
     steering = None if steered is None else socket.socket(fileno=steered)
     display = Display(stderr=True, quiet=as_json)
     with display, record_progress(run, lambda warning: display.say(f"acked: {warning}")) as observer:
-        display.follow(lambda: progress.run_view(run.folder))
+        display.follow(lambda: progress.run_view(run.directory))
         result = lifecycle.perform(
             run, hosts=on_hosts, interrupts=interrupts, steering=steering, observer=observer
         )
 
     def save() -> None:
-        steps.record_end(folder)
+        steps.record_end(directory)
         run_page.write_run(run)
 
     if failure := steps.try_saving(save):
@@ -182,7 +184,7 @@ def _scenario_path(path: Path) -> Path:
         return path
     if path.name in FAULT_SCENARIOS:
         raise UsageError(f"{path} is a fault scenario; run it with `acked verify --scenario {path}`")
-    built_in = {file.stem: file for file in (*matrix.textbook_files(), *dict(known_issues.catalogue()))}
+    built_in = {file.stem: file for file in (*matrix.example_files(), *dict(known_issues.catalogue()))}
     if path.name not in built_in:
         guess = suggest(path.name, built_in) or ";"
         raise UsageError(

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 from harness import files, masking, plugins
-from harness.api import Cluster, ClusterConfig, Death, System
+from harness.api import Cluster, ClusterConfig, System, UnexpectedExit
 from harness.cli import batch_options, options, steps
 from harness.cli.display import Coloured, Display, print_result, say
 from harness.errors import UsageError
@@ -37,19 +37,19 @@ command = click.Group(help=__doc__)
 def new(*, name: str) -> None:
     """Write a small adapter that runs, as the start of your own.
 
-    The new folder NAME gets the adapter, a toy server that stands in for yours, and a scenario.
+    The new directory NAME gets the adapter, a toy server that stands in for yours, and a scenario.
     """
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_-]{0,39}", name):
         raise UsageError(
             f"{name!r}: a name starts with a letter, and has up to 40 letters, digits, - and _. "
-            "Acked makes its folder in the current one"
+            "Acked makes its directory in the current one"
         )
-    folder, title = Path(name), "".join(map(str.capitalize, re.split("[_-]", name)))
-    with files.explain_write_errors(folder):
-        folder.mkdir()
+    directory, title = Path(name), "".join(map(str.capitalize, re.split("[_-]", name)))
+    with files.explain_write_errors(directory):
+        directory.mkdir()
     for template in (resources.files("harness.cli") / "new_system").iterdir():
         text = template.read_text().replace("@name@", name).replace("@Name@", title)
-        files.write(folder / template.name.removesuffix(".in"), text.encode())
+        files.write(directory / template.name.removesuffix(".in"), text.encode())
     say(f"Wrote {name}/system.py, {name}/server.py and {name}/failover.yaml. Try them:")
     say(f"  acked system check ./{name}/system.py:{title}System")
     say(f"  acked run {name}/failover.yaml")
@@ -106,30 +106,30 @@ def check(
     display = Display(stderr=as_json)
     display.say(f"{system.name} in mode {scenario.mode}, on {plural(scenario.nodes, 'node')}")
     backend = assembly.backend(scenario, hosts.hosts if hosts else None)
-    backend.refuse_folder(results)
-    folder = steps.new_folder(results, scenario.name, scenario.seed)
+    backend.refuse_directory(results)
+    directory = steps.new_directory(results, scenario.name, scenario.seed)
     sys.stdout.flush()
     steps.provision([(scenario.backend, scenario.nodes)])
     backend.enter()
-    alarms = asyncio.Queue[Death | str]()
+    alarms = asyncio.Queue[UnexpectedExit | str]()
     config = ClusterConfig(
         names=assembly.node_names(scenario.nodes),
-        folder=folder,
+        directory=directory,
         ip=scenario.ip,
         disk_mb=assembly.disk_mb(scenario, system),
         ports=system.ports,
         on_stranger=alarms.put_nowait,
-        on_death=alarms.put_nowait,
+        on_unexpected_exit=alarms.put_nowait,
     )
 
     async def main() -> list[conformance.StepResult]:
         return await _run_steps(scenario, system, backend.cluster(config), alarms, display)
 
     checked = lifecycle.on_loop_of(backend, main())
-    steps.record_end(folder)
+    steps.record_end(directory)
     verdict = merge(_VERDICTS.get(each.state, Verdict.PASSED) for each in checked)
-    result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "folder": str(folder)}
-    print_result(result, [f"The servers' logs are in {folder / 'logs'}"], as_json=as_json)
+    result = {"verdict": verdict, "steps": [each._asdict() for each in checked], "directory": str(directory)}
+    print_result(result, [f"The servers' logs are in {directory / 'logs'}"], as_json=as_json)
     return exit_code(verdict)
 
 
@@ -146,7 +146,11 @@ def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override])
 
 
 async def _run_steps(
-    scenario: Scenario, system: System, cluster: Cluster, alarms: asyncio.Queue[Death | str], display: Display
+    scenario: Scenario,
+    system: System,
+    cluster: Cluster,
+    alarms: asyncio.Queue[UnexpectedExit | str],
+    display: Display,
 ) -> list[conformance.StepResult]:
     checked = []
     async with contextlib.AsyncExitStack() as teardown:

@@ -1,6 +1,6 @@
 """Run every mode of a system against every failure, and say which failures lose acknowledged writes.
 
-Each run is a cell of the report. If you name SCENARIO files, Acked runs those instead. Repeat --backend to
+Each run is a test case of the report. If you name SCENARIO files, Acked runs those instead. Repeat --backend to
 compare several backends side by side. The default backend is local, or ssh if you name hosts.
 """
 
@@ -53,7 +53,7 @@ _DURATION = options.Finite(min=1)
     metavar="S",
     help="Seconds for a single fault. A failure begins after a quarter of them. [default: 4; VMs: 12 to 20]",
 )
-@click.option("--seed", type=options.SEED, default=1, help="Each cell's seed derives from this one.")
+@click.option("--seed", type=options.SEED, default=1, help="Each test case's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
 @click.option("--full", is_flag=True, help="Add the usual single faults, and the example scenarios.")
 @options.config
@@ -91,7 +91,7 @@ def command(
             plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=True)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
-        raise steps.with_traceback(error, steps.new_folder(batch.results, "verify", plan.seed)) from error
+        raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error
     jobs = matrix.usual_jobs(plan, options.cpus())
     chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=len(suite.runs), jobs=jobs, outline=outline)
     return batches.execute(suite, batch, chosen)

@@ -1,6 +1,6 @@
 """The result of a batch of runs, whatever its suite. `--json` prints it, and all reports are made from it.
 
-A suite with more to say derives its own result and its own cells from these records.
+A suite with more to say derives its own result and its own test cases from these records.
 """
 
 import enum
@@ -10,14 +10,14 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from harness.api.configuration import Measurement, ServerSetting
-from harness.history.record.summary import Certainty, Comparison, RunSummary
+from harness.history.record.summary import Comparison, Confidence, RunSummary
 from harness.verdict import Verdict
 
 BATCH_FILE = "batch.json"
 
 
-class CellState(enum.StrEnum):
-    """The state of a cell in one batch, from the gravest to the mildest."""
+class TestCaseState(enum.StrEnum):
+    """The state of a test case in one batch, from the gravest to the mildest."""
 
     FAILING = "failing"
     ERROR = "error"
@@ -31,45 +31,45 @@ class CellState(enum.StrEnum):
     INAPPLICABLE = "does not apply"
 
     @classmethod
-    def of(cls, verdict: Verdict) -> "CellState":
+    def of(cls, verdict: Verdict) -> "TestCaseState":
         """Return the state that a verdict gives by itself."""
         return next(state for state in (cls.PASSING, *cls) if state.verdict is verdict)
 
     @property
     def verdict(self) -> Verdict:
         """What the state contributes to the verdict of the batch. It does so only if it `counts`."""
-        if self in (CellState.KNOWN, CellState.FLAKY, CellState.PASSING):
+        if self in (TestCaseState.KNOWN, TestCaseState.FLAKY, TestCaseState.PASSING):
             return Verdict.PASSED
-        gravest = {CellState.FAILING: Verdict.FAILED, CellState.ERROR: Verdict.ERROR}
+        gravest = {TestCaseState.FAILING: Verdict.FAILED, TestCaseState.ERROR: Verdict.ERROR}
         return gravest.get(self, Verdict.INCONCLUSIVE)
 
     @property
     def counts(self) -> bool:
-        """Whether a cell in this state bears on the verdict of the batch."""
-        return self not in (CellState.WAITING, CellState.INAPPLICABLE)
+        """Whether a test case in this state bears on the verdict of the batch."""
+        return self not in (TestCaseState.WAITING, TestCaseState.INAPPLICABLE)
 
     @property
     def outcome(self) -> str:
         """The word that reports show."""
-        if self is CellState.FLAKY:
+        if self is TestCaseState.FLAKY:
             return f"{self.verdict}, flaky"
-        return self.verdict if self is CellState.of(self.verdict) else self
+        return self.verdict if self is TestCaseState.of(self.verdict) else self
 
     def rank(self) -> int:
         """Return 0 for the gravest state, and more for milder states."""
-        return list(CellState).index(self)
+        return list(TestCaseState).index(self)
 
 
-class CellResult(Struct, frozen=True, kw_only=True):
-    """What the runs of one cell amount to. `alike` of the `runs` have the cell's state, and `example` is one.
+class TestCaseResult(Struct, frozen=True, kw_only=True):
+    """What the runs of one test case amount to. `alike` of the `runs` have the test case's state, and `example` is one.
 
-    `why` explains the `headline` in a sentence. `group` is the class of the cell's test case in JUnit.
+    `why` explains the `headline` in a sentence. `group` is the class of the test case's test case in JUnit.
     The example leaves out a known finding that would cover up another cause.
     """
 
     name: str
     group: str = ""
-    state: CellState
+    state: TestCaseState
     headline: str
     why: str = ""
     runs: int = 0
@@ -82,7 +82,7 @@ class Counterexample(Struct, frozen=True, kw_only=True):
     """The shortest known scenario of a finding, in `file`. It is `complete` if shrinking ran to its end.
 
     `operations` is None unless the scenario lists its operations. A real run never repeats exactly, so the
-    scenario ran `repeats` more times and failed in `repeated` of them. `run` is the folder of a run of it.
+    scenario ran `repeats` more times and failed in `repeated` of them. `run` is the directory of a run of it.
     """
 
     file: str
@@ -106,7 +106,7 @@ class BatchFinding(Struct, frozen=True, kw_only=True):
     sentence: str
     runs: int
     lost: int
-    cells: tuple[str, ...]
+    test_cases: tuple[str, ...]
     seeds: tuple[int, ...]
     example: RunSummary
     shortest: Counterexample | None
@@ -141,13 +141,13 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):
-    """What the probe in `folder` has measured. `title` names its mode.
+    """What the probe in `directory` has measured. `title` names its mode.
 
     If `replicas-down` ran, `without_replicas` says whether the primary gave up waiting, and `gave_up_s` when.
     """
 
     title: str
-    folder: str | None
+    directory: str | None
     measurement: Measurement
     without_replicas: str = ""
     gave_up_s: float | None = None
@@ -171,19 +171,19 @@ class Explanation(Struct, frozen=True, kw_only=True):
 
     fault_scenario: str
     what: str
-    cell: str
+    test_case: str
     lost: int | None
     too_few_copies: bool
     outcome: str
     causes: tuple[Blame, ...]
     trial: str
-    trial_folder: str | None
+    trial_directory: str | None
 
 
 class Snippet(Struct, frozen=True):
-    """A file beside the report, in the server's own syntax. Its comments have the steps that apply a remedy."""
+    """A file beside the report, in the server's own syntax. Its comments have the steps that apply a fix."""
 
-    file: Annotated[str, Meta(pattern=r"^remedy(-all)?\.[a-z]+$")]
+    file: Annotated[str, Meta(pattern=r"^fix(-all)?\.[a-z]+$")]
     text: str
 
 
@@ -196,7 +196,7 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     """
 
     mode: str
-    promise: str
+    guarantee: str
     failover_by: str
     explanations: tuple[Explanation, ...]
     snippet: Snippet | None
@@ -209,10 +209,10 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
 
 
 class BatchResult(Struct, frozen=True, kw_only=True):
-    """The content of `batch.json`. All other paths in it start at `folder`.
+    """The content of `batch.json`. All other paths in it start at `directory`.
 
     Each of the `gaps`, such as an interruption, rules out a pass. `damaged` says that a record could not be read
-    or written, which may hide a violation. `failed_scenarios_directory` is a folder with the scenarios that
+    or written, which may hide a violation. `failed_scenarios_directory` is a directory with the scenarios that
     failed, as files for `acked run`.
     """
 
@@ -225,16 +225,16 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     allow_skipped: bool
     runs: int
     seconds: float
-    cells: tuple[CellResult, ...]
+    test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
     gaps: tuple[str, ...]
     damaged: bool
     warnings: tuple[str, ...]
-    certainty: Mapping[str, Certainty] = {}
+    confidence: Mapping[str, Confidence] = {}
     probes: tuple[ProbeAnswer, ...] = ()
     answer: LossesByMode | None = None
     configuration: ConfigAnswer | None = None
     comparison: Comparison | None = None
     sections: tuple[Section, ...] = ()
     failed_scenarios_directory: str | None = None
-    folder: str
+    directory: str

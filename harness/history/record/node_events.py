@@ -28,12 +28,12 @@ from harness import plugins
 from harness.api.events import NodeEvent
 from harness.api.machine import LOG_LIMIT_MB, ClockSample
 from harness.api.system import System
-from harness.errors import DamagedError, FolderError
+from harness.errors import DamagedError, DirectoryError
 from harness.history import json_lines
 from harness.history.history import Origin, Whole
 from harness.history.recorder import LineFile, Spool
 
-FOLDER = "evidence"
+DIRECTORY = "evidence"
 
 _CLOCK = ".clock.jsonl"
 
@@ -76,7 +76,7 @@ class EvidenceRecorder:
     """
 
     def __init__(self, *, limit_mb: int = LOG_LIMIT_MB, warn: Callable[[str], None] = lambda _: None) -> None:
-        self.error: FolderError | None = None
+        self.error: DirectoryError | None = None
         self.cut: set[str] = set()
         self._files: dict[str, LineFile] = {}
         self._clocks: dict[str, LineFile] = {}
@@ -84,7 +84,7 @@ class EvidenceRecorder:
         self._limit_mb = limit_mb
         self._warn = warn
         self._spool: Spool | None = None
-        self._folder = Path()
+        self._directory = Path()
         self._origin_ns = 0
         self._exact = self._limited = False
         self._encode = msgspec.json.Encoder().encode
@@ -92,19 +92,19 @@ class EvidenceRecorder:
     def start(
         self,
         spool: Spool,
-        folder: Path,
+        directory: Path,
         nodes: tuple[str, ...],
         origin: Origin,
         *,
         exact: bool = False,
         limited: bool = True,
     ) -> None:
-        """Create one file for each node. The size limit applies only if they are `limited`. Raises FolderError."""
+        """Create one file for each node. The size limit applies only if they are `limited`. Raises DirectoryError."""
         self._sizes = dict.fromkeys(nodes, 0)
         self._origin_ns = origin.monotonic_ns
         self._exact, self._limited = exact, limited
-        self._files = {node: spool.open(folder / FOLDER / f"{node}.jsonl") for node in nodes}
-        self._spool, self._folder = spool, folder / FOLDER
+        self._files = {node: spool.open(directory / DIRECTORY / f"{node}.jsonl") for node in nodes}
+        self._spool, self._directory = spool, directory / DIRECTORY
 
     def close(self) -> None:
         """Stop recording."""
@@ -122,7 +122,7 @@ class EvidenceRecorder:
             self.cut.add(node)
         try:
             file.append(heard)
-        except FolderError as error:
+        except DirectoryError as error:
             self.error = self.error or error
 
     def _has_room(self, node: str, size: int) -> bool:
@@ -144,20 +144,20 @@ class EvidenceRecorder:
             return
         try:
             if node not in self._clocks:
-                self._clocks[node] = self._spool.open(self._folder / f"{node}{_CLOCK}")
+                self._clocks[node] = self._spool.open(self._directory / f"{node}{_CLOCK}")
             aligned = replace(sample, at_ns=sample.at_ns - self._origin_ns)
             self._clocks[node].append(self._encode(aligned))
-        except FolderError as error:
+        except DirectoryError as error:
             self.error = self.error or error
 
 
-def files(folder: Path) -> Sequence[Path]:
-    """Return the files of reports in a run's folder."""
-    everything = sorted((folder / FOLDER).glob("*.jsonl"))
+def files(directory: Path) -> Sequence[Path]:
+    """Return the files of reports in a run's directory."""
+    everything = sorted((directory / DIRECTORY).glob("*.jsonl"))
     return [path for path in everything if not path.name.endswith(_CLOCK) and not path.is_symlink()]
 
 
-def read(folder: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
+def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
     """Return the events of a recorded run, or none if the system does not report or a file was cut.
 
     Times are converted to the harness's clock, and the events of each node keep their order. A torn last line is
@@ -165,7 +165,7 @@ def read(folder: Path, nodes: tuple[str, ...], system: System, origin: Origin) -
     """
     if not plugins.implements(system, System.report):
         return Reported()
-    of_nodes = [_of_node(folder, node, system, origin) for node in nodes]
+    of_nodes = [_of_node(directory, node, system, origin) for node in nodes]
     events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
     errors_ns = sorted(reported.clock_error_ns for reported in of_nodes)
     if (cut_ns := min((each.cut_ns for each in of_nodes if each.cut_ns is not None), default=None)) is None:
@@ -174,8 +174,8 @@ def read(folder: Path, nodes: tuple[str, ...], system: System, origin: Origin) -
     return Reported(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)
 
 
-def _of_node(folder: Path, node: str, system: System, origin: Origin) -> Reported:
-    path, clock = folder / FOLDER / f"{node}.jsonl", folder / FOLDER / f"{node}{_CLOCK}"
+def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Reported:
+    path, clock = directory / DIRECTORY / f"{node}.jsonl", directory / DIRECTORY / f"{node}{_CLOCK}"
     samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []
     alignment = Alignments(samples) if samples else None
     events: list[NodeEvent] = []

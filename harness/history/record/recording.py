@@ -1,6 +1,6 @@
-"""A run's folder as one object, which the run hands to the judge and then to the report.
+"""A run's directory as one object, which the run hands to the judge and then to the report.
 
-The episode file of a run. Each change of an episode appends a JSON line, and the last line wins.
+The injection file of a run. Each change of an injection appends a JSON line, and the last line wins.
 """
 
 import contextlib
@@ -12,16 +12,16 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import System
 from harness.api.workload import Workload
-from harness.errors import DamagedError, FolderError, SettingError, UsageError
+from harness.errors import DamagedError, DirectoryError, SettingError, UsageError
 from harness.history import json_lines
 from harness.history.history import History
 from harness.history.reader import read_recorded
 from harness.history.record import node_events, run_state
-from harness.history.record.run_directory import EPISODES_FILE, HISTORY_FILE, SCENARIO_FILE, STATUS_FILE
+from harness.history.record.run_directory import HISTORY_FILE, INJECTIONS_FILE, SCENARIO_FILE, STATUS_FILE
 from harness.history.record.run_state import RunState
 from harness.history.recorder import LineFile
 from harness.masking import Mask
@@ -30,7 +30,7 @@ from harness.scenario.scenario import FaultStep, Scenario, files_named
 
 
 class Recording:
-    """The folder of one run. Each part is loaded or built on first use, and then cached.
+    """The directory of one run. Each part is loaded or built on first use, and then cached.
 
     A caller that already has the scenario, the system or the workload passes it in. Reading a part raises
     DamagedError if its file is damaged. Building a part raises UsageError or PluginError if that fails.
@@ -38,12 +38,12 @@ class Recording:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         scenario: Scenario | None = None,
         system: System | None = None,
         workload: Workload | None = None,
     ) -> None:
-        self.folder = folder
+        self.directory = directory
         if scenario is not None:
             self.scenario = scenario
         if system is not None:
@@ -53,15 +53,17 @@ class Recording:
 
     @cached_property
     def scenario(self) -> Scenario:
-        """The scenario. Raises UsageError if the folder has none."""
-        path = self.folder / SCENARIO_FILE
+        """The scenario. Raises UsageError if the directory has none."""
+        path = self.directory / SCENARIO_FILE
         if not path.exists():
-            raise UsageError(f"{self.folder}: not the folder of a run: there is no {SCENARIO_FILE} in it")
+            raise UsageError(
+                f"{self.directory}: not the directory of a run: there is no {SCENARIO_FILE} in it"
+            )
         return json_lines.read_record(path, Scenario)
 
     @cached_property
     def mask(self) -> Mask:
-        """Masks secrets, including those of the scenario if the folder has a readable one."""
+        """Masks secrets, including those of the scenario if the directory has a readable one."""
         try:
             return Mask(self.scenario)
         except (UsageError, DamagedError):
@@ -82,28 +84,28 @@ class Recording:
     @cached_property
     def state(self) -> RunState | None:
         """How far the run got. None if the harness was killed before it could save the state."""
-        return run_state.read(self.folder)
+        return run_state.read(self.directory)
 
     @property
     def has_history(self) -> bool:
-        """Whether the run began. If it did not, there are no history, episodes or reports."""
-        return (self.folder / HISTORY_FILE).exists()
+        """Whether the run began. If it did not, there are no history, injections or reports."""
+        return (self.directory / HISTORY_FILE).exists()
 
     @cached_property
     def history(self) -> History:
         """The operations of all clients."""
-        return read_recorded(self.folder / HISTORY_FILE)
+        return read_recorded(self.directory / HISTORY_FILE)
 
     @property
     def steps(self) -> list[FaultStep]:
-        """The steps that the machines did not leave out, by the id of their episodes."""
+        """The steps that the machines did not leave out, by the id of their injections."""
         left_out = self.state.left_out if self.state else {}
         return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
 
     @cached_property
-    def episodes(self) -> tuple[Episode, ...]:
-        """The fault episodes, ordered by id."""
-        return read_episodes(self.folder / EPISODES_FILE)
+    def injections(self) -> tuple[Injection, ...]:
+        """The fault injections, ordered by id."""
+        return read_injections(self.directory / INJECTIONS_FILE)
 
     @cached_property
     def reports(self) -> node_events.Reported:
@@ -111,7 +113,7 @@ class Recording:
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
         reported = node_events.read(
-            self.folder, assembly.node_names(self.scenario.nodes), self.system, origin
+            self.directory, assembly.node_names(self.scenario.nodes), self.system, origin
         )
         events = (self.mask.record(each) if hasattr(each, "reason") else each for each in reported.events)
         return reported._replace(events=tuple(events))
@@ -119,14 +121,14 @@ class Recording:
     @cached_property
     def statuses(self) -> tuple[StatusSample, ...]:
         """The samples of the nodes' status, in the order of time. Most simulated runs have none."""
-        path = self.folder / STATUS_FILE
+        path = self.directory / STATUS_FILE
         return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
 
     def refuse_code(self) -> None:
-        """Raise UsageError if judging the run would execute files that the folder names."""
+        """Raise UsageError if judging the run would execute files that the directory names."""
         checkers = (name for name in self.state.installed if ".py" in name) if self.state else ()
         if files := (*files_named(self.scenario), *checkers):
-            raise UsageError(f"{self.folder}: names code that runs only with --trust: {', '.join(files)}")
+            raise UsageError(f"{self.directory}: names code that runs only with --trust: {', '.join(files)}")
 
     @contextlib.contextmanager
     def blaming_scenario(self) -> Iterator[None]:
@@ -134,17 +136,17 @@ class Recording:
         try:
             yield
         except SettingError as error:
-            raise UsageError(f"{self.folder / SCENARIO_FILE}: {error.field}: {error}") from error
+            raise UsageError(f"{self.directory / SCENARIO_FILE}: {error.field}: {error}") from error
 
 
-def check_command(folder: Path, scenario: Scenario | None) -> str:
+def check_command(directory: Path, scenario: Scenario | None) -> str:
     """Return the command that judges a recorded run again."""
     trust = " --trust" if scenario and files_named(scenario) else ""
-    return f"acked check {shlex.quote(str(folder))}{trust}"
+    return f"acked check {shlex.quote(str(directory))}{trust}"
 
 
-class EpisodeLog:
-    """Stores the latest state of each episode, in memory and on disk.
+class InjectionLog:
+    """Stores the latest state of each injection, in memory and on disk.
 
     `record` never raises, because a full disk must not prevent a heal. `error` holds the first failure.
     """
@@ -153,33 +155,33 @@ class EpisodeLog:
         self._file = file
         self._observer = observer
         self._mask = mask
-        self._newest: dict[int, Episode] = {}
-        self.error: FolderError | None = None
+        self._newest: dict[int, Injection] = {}
+        self.error: DirectoryError | None = None
 
     @property
-    def episodes(self) -> tuple[Episode, ...]:
-        """Return all episodes, in the order of their ids."""
+    def injections(self) -> tuple[Injection, ...]:
+        """Return all injections, in the order of their ids."""
         return tuple(self._newest[id_] for id_ in sorted(self._newest))
 
-    def record(self, episode: Episode) -> None:
-        """Store the new state of an episode, with its secrets masked."""
+    def record(self, injection: Injection) -> None:
+        """Store the new state of an injection, with its secrets masked."""
         text = self._mask.text
-        episode = replace(
-            episode,
-            detail=text(episode.detail),
-            error=episode.error and text(episode.error),
-            injected=tuple(replace(proof, what=text(proof.what)) for proof in episode.injected),
-            healed=tuple(replace(proof, what=text(proof.what)) for proof in episode.healed),
+        injection = replace(
+            injection,
+            detail=text(injection.detail),
+            error=injection.error and text(injection.error),
+            injected=tuple(replace(evidence, what=text(evidence.what)) for evidence in injection.injected),
+            healed=tuple(replace(evidence, what=text(evidence.what)) for evidence in injection.healed),
         )
-        self._newest[episode.id] = episode
+        self._newest[injection.id] = injection
         try:
-            self._file.append(msgspec.json.encode(episode))
-        except FolderError as error:
+            self._file.append(msgspec.json.encode(injection))
+        except DirectoryError as error:
             self.error = self.error or error
-        self._observer.on_episode(episode)
+        self._observer.on_injection(injection)
 
 
-def read_episodes(path: Path) -> tuple[Episode, ...]:
-    """Return the episodes ordered by id. A torn last line is ignored, and other damage raises DamagedError."""
-    newest = {episode.id: episode for _, episode in json_lines.read(path, Episode)}
+def read_injections(path: Path) -> tuple[Injection, ...]:
+    """Return the injections ordered by id. A torn last line is ignored, and other damage raises DamagedError."""
+    newest = {injection.id: injection for _, injection in json_lines.read(path, Injection)}
     return tuple(newest[id_] for id_ in sorted(newest))

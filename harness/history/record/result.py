@@ -8,11 +8,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from harness.api.checker import CheckResult, StoryStep
+from harness.api.checker import CheckResult, ExplanationStep
 from harness.api.configuration import Measurement, ServerSetting
-from harness.api.contract import Promise
-from harness.api.injection import Episode
-from harness.api.machine import Death
+from harness.api.contract import Guarantee
+from harness.api.injection import Injection
+from harness.api.machine import UnexpectedExit
 from harness.api.system import ServerOrigin
 from harness.history.history import Whole
 from harness.text import lost_of
@@ -36,13 +36,13 @@ class RootCause(Struct, frozen=True, kw_only=True):
     key: str
     title: str
     sentence: str = ""
-    steps: tuple[StoryStep, ...] = ()
+    steps: tuple[ExplanationStep, ...] = ()
     consequences: tuple[str, ...] = ()
     """What followed from the cause, such as "194 reads had seen the lost writes"."""
     findings: tuple[tuple[int, int], ...] = ()
     """The folded findings, each as the index of its check and its index in that check."""
-    episodes: tuple[int, ...] = ()
-    """The ids of the fault episodes that matter, the main one first."""
+    injections: tuple[int, ...] = ()
+    """The ids of the fault injections that matter, the main one first."""
     operation: int | None = None
     """The id of the operation that the steps are about."""
     operations: Ids = ""
@@ -95,12 +95,12 @@ class Latency(Struct, frozen=True, kw_only=True):
 
 
 class Stretch(Struct, frozen=True, kw_only=True):
-    """The writes that clients called during a named episode.
+    """The writes that clients called during a named injection.
 
     A write counts as `acknowledged` only if its answer came within the stretch.
     """
 
-    episode: str
+    injection: str
     seconds: float
     called: int
     acknowledged: int
@@ -149,7 +149,7 @@ class FaultTally(Struct, frozen=True, kw_only=True):
 
 
 class Fact(Struct, frozen=True, kw_only=True):
-    """What a run shows about a premise. Unless the premise `applies`, its failure has no question for the system.
+    """What a run shows about a precondition. Unless the precondition `applies`, its failure has no question for the system.
 
     If clients tried a primary under a fault, they did so for `waited_s`. The primary acknowledged the first of
     their new writes `gave_up_s` after the fault struck, and left its role after `stepped_down_s`. None is never.
@@ -167,7 +167,7 @@ class Fact(Struct, frozen=True, kw_only=True):
 class RunResult(Struct, frozen=True, kw_only=True):
     """The verdict and the figures of a run.
 
-    `skipped` names a missing ability, and `error` a failure of the harness or a node. `rto` is the length in
+    `skipped` names a missing capability, and `error` a failure of the harness or a node. `rto` is the length in
     seconds of the longest outage since the first fault. It is None if there was none, or if one never ended.
     `looked_for` counts the acknowledged writes that the final reads covered. If that is 0, then `lost`,
     `permitted`, `forbidden` and `rpo` are None.
@@ -181,14 +181,14 @@ class RunResult(Struct, frozen=True, kw_only=True):
     mode: str
     seed: int
     system: str = ""
-    """The name that the system reports. Empty if the run was not judged."""
+    """The name that the system reports. Empty if the run was not applicable."""
     version: str = ""
     """The version that the server reported; empty if it reported none."""
     server: ServerOrigin | None = None
     """Where the server of the first primary came from; None if the system does not know."""
     settings: tuple[ServerSetting, ...] = ()
     """The first primary's settings that bear on durability, and those that Acked needs."""
-    promise: Promise | None = None
+    guarantee: Guarantee | None = None
     """What the scenario demands beyond the contract of the mode."""
     backend: str = ""
     clients_s: float = 0.0
@@ -209,22 +209,22 @@ class RunResult(Struct, frozen=True, kw_only=True):
     saturation: Saturation | None = None
     """None if the harness kept up, and in a simulation."""
     stretches: tuple[Stretch, ...] = ()
-    """Empty unless the scenario names an episode."""
+    """Empty unless the scenario names an injection."""
     measurement: Measurement | None = None
     """What an acknowledgement waits for, if the run is a probe."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, folded by cause. The gravest comes first."""
-    episodes: tuple[Episode, ...] = ()
-    premises: tuple[Fact, ...] = ()
+    injections: tuple[Injection, ...] = ()
+    preconditions: tuple[Fact, ...] = ()
     skipped: str | None = None
     applies: bool = True
-    """False if the premises can't be met. `skipped` then says why."""
+    """False if the preconditions can't be met. `skipped` then says why."""
     interrupted: bool = False
     error: str | None = None
     warnings: tuple[str, ...] = ()
     """Problems that do not affect the verdict, such as a failed teardown."""
-    deaths: tuple[Death, ...] = ()
+    unexpected_exits: tuple[UnexpectedExit, ...] = ()
     """Processes that died without a fault."""
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
@@ -252,7 +252,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
 def _forbidden(result: RunResult) -> str:
     lost = lost_of(result.lost or 0, result.acknowledged)
     what = "it" if result.forbidden == result.lost else f"{result.forbidden:,} of these losses"
-    return f"{lost}, and {'the scenario' if result.promise else result.mode} forbids {what}"
+    return f"{lost}, and {'the scenario' if result.guarantee else result.mode} forbids {what}"
 
 
 def _kept(result: RunResult) -> str:

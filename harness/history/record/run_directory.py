@@ -1,4 +1,4 @@
-"""Creates and finds the folders of runs.
+"""Creates and finds the directories of runs.
 
 runs/20260131T101500Z-async-failover-s7/    one run, never overwritten
     run.json        command line, versions, host, start and end
@@ -37,7 +37,7 @@ from harness.files import (
     in_memory,
     lock_if_unused,
     remove_abandoned,
-    temporary_folder,
+    temporary_directory,
 )
 from harness.history import json_lines
 from harness.masking import Mask
@@ -45,7 +45,7 @@ from harness.masking import Mask
 LATEST = "latest"
 SCENARIO_FILE = "scenario.json"
 HISTORY_FILE = "history.jsonl"
-EPISODES_FILE = "episodes.jsonl"
+INJECTIONS_FILE = "injections.jsonl"
 STATUS_FILE = "status.jsonl"
 ERROR_FILE = "error.txt"
 CONTRACT_FILE = "contract.json"
@@ -53,16 +53,16 @@ CONTRACT_FILE = "contract.json"
 RESULTS_FILE = "results.json"
 
 LOGS = "logs"
-"""The subfolder that holds one folder of logs for each machine."""
+"""The subdirectory that holds one directory of logs for each machine."""
 
 PROGRESS_FILE = "progress.json"
 """The file that records what a batch tests and its progress. Only the directory of a batch has it."""
 
-CELLS = "cells"
-"""The subfolder of a batch that holds the folders of its runs."""
+TEST_CASES = "test_cases"
+"""The subdirectory of a batch that holds the directories of its runs."""
 
 MACHINES = "machines"
-"""The subfolder that holds the disks of local machines during the run."""
+"""The subdirectory that holds the disks of local machines during the run."""
 
 PACKAGES = ("click", "jinja2", "msgspec", "networkx", "numpy", "pyyaml", "rich", "uvloop")
 
@@ -89,37 +89,37 @@ class RunInfo(Struct, frozen=True, kw_only=True):
 
 
 def create(root: Path, name: str, seed: int, now: datetime) -> Path:
-    """Create a unique folder for a run in `root`, and point `root/latest` at it.
+    """Create a unique directory for a run in `root`, and point `root/latest` at it.
 
-    The folder stays locked while this process or its forks live. Leftovers of killed runs are removed first.
+    The directory stays locked while this process or its forks live. Leftovers of killed runs are removed first.
     """
     with explain_write_errors(root, ELSEWHERE):
         root.mkdir(parents=True, exist_ok=True)
         _refuse_real_latest(root)
         remove_leftovers(root)
         stem = f"{now.astimezone(UTC):%Y%m%dT%H%M%SZ}-{name}-s{seed}"
-        folder = _unique(root, stem)
-        hold(folder)
-        files.begin(folder)
-        point_latest(root, folder)
-    return folder
+        directory = _unique(root, stem)
+        hold(directory)
+        files.begin(directory)
+        point_latest(root, directory)
+    return directory
 
 
-def create_exactly(folder: Path) -> Path:
-    """Like `create`, but use `folder` itself. Raises UsageError if it is not empty."""
-    with explain_write_errors(folder, "; name another place with --folder"):
-        folder.mkdir(parents=True, exist_ok=True)
-        if any(folder.iterdir()):
-            raise UsageError(f"{folder}: not empty; a run needs a folder of its own")
-        remove_leftovers(folder.parent)
-        hold(folder)
-        files.begin(folder)
-    return folder
+def create_exactly(directory: Path) -> Path:
+    """Like `create`, but use `directory` itself. Raises UsageError if it is not empty."""
+    with explain_write_errors(directory, "; name another place with --directory"):
+        directory.mkdir(parents=True, exist_ok=True)
+        if any(directory.iterdir()):
+            raise UsageError(f"{directory}: not empty; a run needs a directory of its own")
+        remove_leftovers(directory.parent)
+        hold(directory)
+        files.begin(directory)
+    return directory
 
 
 def remove_leftovers(root: Path) -> None:
-    """Remove the temporary folders and the machines' disks that killed runs left behind."""
-    for home in filter(None, (temporary_folder(), in_memory())):
+    """Remove the temporary directories and the machines' disks that killed runs left behind."""
+    for home in filter(None, (temporary_directory(), in_memory())):
         remove_abandoned(Path(home))
     for run in [run for run in root.iterdir() if Manifest(run).original]:
         remove_abandoned(run)
@@ -129,11 +129,11 @@ def remove_leftovers(root: Path) -> None:
                     manifest.remove(disks)
 
 
-def point_latest(root: Path, folder: Path) -> None:
-    """Point `root/latest` at `folder` atomically."""
+def point_latest(root: Path, directory: Path) -> None:
+    """Point `root/latest` at `directory` atomically."""
     _refuse_real_latest(root)
     link = root / f".{LATEST}-{os.getpid()}-{secrets.token_hex(4)}"
-    link.symlink_to(folder.name, target_is_directory=True)
+    link.symlink_to(directory.name, target_is_directory=True)
     try:
         link.replace(root / LATEST)
     except OSError:
@@ -142,35 +142,35 @@ def point_latest(root: Path, folder: Path) -> None:
 
 
 def find(run: Path) -> Path:
-    """Return the run folder that the user named. Raises UsageError if it does not exist.
+    """Return the run directory that the user named. Raises UsageError if it does not exist.
 
-    The folder may be untrusted. Links, pipes and devices in it raise DamagedError, because reading them could
+    The directory may be untrusted. Links, pipes and devices in it raise DamagedError, because reading them could
     expose other files or never end.
     """
-    folder = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
+    directory = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
     try:
-        folder.stat()  # since Python 3.14, `is_dir` hides why a path can't be reached
+        directory.stat()  # since Python 3.14, `is_dir` hides why a path can't be reached
     except OSError as error:
         if error.errno in (errno.EACCES, errno.ENAMETOOLONG):
             raise UsageError(f"{run}: {error.strerror}") from error
-    if folder.is_file():
-        folder = folder.parent
-    if not folder.is_dir():
-        raise UsageError(f"{run}: there is no such run folder")
-    for path, status in contents(folder):
+    if directory.is_file():
+        directory = directory.parent
+    if not directory.is_dir():
+        raise UsageError(f"{run}: there is no such run directory")
+    for path, status in contents(directory):
         if not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
-            raise DamagedError(f"{path}: not a regular file or folder")
-    return folder
+            raise DamagedError(f"{path}: not a regular file or directory")
+    return directory
 
 
-def contents(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:
-    """Yield every entry of a run's folder except the machines' disks. Links are not followed."""
-    for parent, folders, names in os.walk(folder):
-        for name in (*folders, *names):
+def contents(directory: Path) -> Iterator[tuple[Path, os.stat_result]]:
+    """Yield every entry of a run's directory except the machines' disks. Links are not followed."""
+    for parent, directories, names in os.walk(directory):
+        for name in (*directories, *names):
             with contextlib.suppress(FileNotFoundError):
                 yield Path(parent, name), Path(parent, name).lstat()
-        if MACHINES in folders:
-            folders.remove(MACHINES)
+        if MACHINES in directories:
+            directories.remove(MACHINES)
 
 
 def describe(seed: int, command: Sequence[str], started: datetime) -> RunInfo:
@@ -189,18 +189,18 @@ def describe(seed: int, command: Sequence[str], started: datetime) -> RunInfo:
     )
 
 
-def info_of(folder: Path) -> RunInfo | None:
-    """Return the content of a folder's `run.json`, or None if Acked did not create the folder."""
+def info_of(directory: Path) -> RunInfo | None:
+    """Return the content of a directory's `run.json`, or None if Acked did not create the directory."""
     try:
-        return json_lines.read_record(folder / "run.json", RunInfo)
+        return json_lines.read_record(directory / "run.json", RunInfo)
     except DamagedError:
         return None
 
 
-def in_progress(folder: Path) -> bool:
-    """Return whether a command still works in a folder. The kernel releases the lock of a killed command."""
+def in_progress(directory: Path) -> bool:
+    """Return whether a command still works in a directory. The kernel releases the lock of a killed command."""
     try:
-        with lock_if_unused(folder) as free:
+        with lock_if_unused(directory) as free:
             return not free
     except OSError:
         return False
@@ -213,10 +213,10 @@ def ended(info: RunInfo, now: datetime) -> RunInfo:
 
 def _unique(root: Path, stem: str) -> Path:
     for attempt in range(1, 1000):
-        folder = root / (stem if attempt == 1 else f"{stem}-{attempt}")
+        directory = root / (stem if attempt == 1 else f"{stem}-{attempt}")
         with contextlib.suppress(FileExistsError):
-            folder.mkdir()
-            return folder
+            directory.mkdir()
+            return directory
     raise UsageError(f"{root}: a thousand runs called {stem} already; name another place with --results")
 
 
@@ -243,11 +243,11 @@ _STATUS = ("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch",
 _DIFF = ("git", "--no-optional-locks", "diff-index", "--patch", "--binary", "--submodule=diff", "HEAD", "--")
 
 
-def of_checkout(folder: Path) -> str:
-    """Return the commit of the Git checkout around `folder`, or "". Changes add "-dirty" and their hash."""
+def of_checkout(directory: Path) -> str:
+    """Return the commit of the Git checkout around `directory`, or "". Changes add "-dirty" and their hash."""
 
     def git(argv: tuple[str, ...]) -> bytes:
-        return subprocess.run(argv, cwd=folder, capture_output=True, timeout=30, check=True).stdout
+        return subprocess.run(argv, cwd=directory, capture_output=True, timeout=30, check=True).stdout
 
     try:
         status = git(_STATUS)

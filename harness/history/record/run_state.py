@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from harness.api.configuration import ServerSetting
-from harness.api.machine import Death
+from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Inspection, ServerOrigin
 from harness.history import json_lines
@@ -35,7 +35,7 @@ class RunState(Struct, kw_only=True):
     last_primary: str | None = None
     recovered: bool | None = None
     protected: bool | None = None
-    survivor: str | None = None
+    final_primary: str | None = None
     counted: tuple[str, ...] = ()
     stalled_primary: str | None = None
     settled: bool | None = False
@@ -51,7 +51,7 @@ class RunState(Struct, kw_only=True):
     stranger: bool = False
     """Whether another server took a port of the system. The history may then hold that server's answers."""
     warnings: tuple[str, ...] = ()
-    deaths: tuple[Death, ...] = ()
+    unexpected_exits: tuple[UnexpectedExit, ...] = ()
     saturation: Saturation | None = None
     sealed: bool = False
     installed: tuple[str, ...] = ()
@@ -61,9 +61,9 @@ class RunState(Struct, kw_only=True):
     seconds: Mapping[str, float] = {}
 
 
-def read(folder: Path) -> RunState | None:
+def read(directory: Path) -> RunState | None:
     """Return the saved state, or None if the harness was killed before it could save it."""
-    path = folder / STATE_FILE
+    path = directory / STATE_FILE
     return json_lines.read_record(path, RunState) if path.exists() else None
 
 
@@ -91,10 +91,10 @@ class RunProgress(Struct, frozen=True, kw_only=True):
     nodes: tuple[StatusSample, ...] = ()
 
 
-def latest(folder: Path) -> RunProgress | None:
+def latest(directory: Path) -> RunProgress | None:
     """Return the last complete line of a run's progress, or None if there is no readable one."""
     try:
-        with (folder / PROGRESS_FILE).open("rb") as file:
+        with (directory / PROGRESS_FILE).open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - _TAIL_BYTES))
             *_, last, _ = file.read(_TAIL_BYTES).rsplit(b"\n", 2)
         return msgspec.json.decode(last, type=RunProgress)

@@ -1,6 +1,6 @@
 """Records the periods in which the host was short of CPU time.
 
-A starved harness or node runs into time-outs that say nothing about the system. This record shows whether
+A starved harness or node runs into timeouts that say nothing about the system. This record shows whether
 starvation explains an inconclusive run.
 """
 
@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from harness.history import json_lines
 from harness.history.history import Clock
 from harness.history.recorder import LineFile
@@ -21,7 +21,7 @@ from harness.history.recorder import LineFile
 FILE = "starvation.jsonl"
 
 LATE_S = 0.25
-"""An event loop that is this late counts as starved, because the time-outs of nodes are of this order."""
+"""An event loop that is this late counts as starved, because the timeouts of nodes are of this order."""
 
 WAITING = 0.9
 """The host counts as starved if a process waits for a CPU for this fraction of the time."""
@@ -72,7 +72,7 @@ def _running() -> int:
 async def watch(clock: Clock, file: LineFile) -> None:
     """Record periods of starvation until cancelled."""
     waits = CpuPressure()
-    with contextlib.suppress(FolderError):  # the history's recorder reports a full disk
+    with contextlib.suppress(DirectoryError):  # the history's recorder reports a full disk
         while True:
             from_ns = until_ns = clock.now_ns()
             late_s = 0.0
@@ -88,7 +88,7 @@ async def watch(clock: Clock, file: LineFile) -> None:
                 file.append(msgspec.json.encode(starved))
 
 
-def read(folder: Path) -> Iterator[Starved]:
+def read(directory: Path) -> Iterator[Starved]:
     """Yield the recorded periods of starvation."""
-    if (folder / FILE).exists():
-        yield from (starved for _, starved in json_lines.read(folder / FILE, Starved))
+    if (directory / FILE).exists():
+        yield from (starved for _, starved in json_lines.read(directory / FILE, Starved))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.api.checker import CheckResult
 from harness.api.configuration import Measurement, ServerSetting
 from harness.api.injection import Effect, only_planned_work
-from harness.api.machine import Death
+from harness.api.machine import UnexpectedExit
 from harness.api.runbook import struck
 from harness.api.system import ServerOrigin
 from harness.history.record.result import (
@@ -23,7 +23,7 @@ from harness.history.record.result import (
     RunResult,
     Saturation,
 )
-from harness.verdict import NOT_JUDGED, Verdict
+from harness.verdict import NOT_APPLICABLE, Verdict
 
 
 class CheckLine(Struct, frozen=True, kw_only=True):
@@ -37,18 +37,18 @@ class CheckLine(Struct, frozen=True, kw_only=True):
     @classmethod
     def of(cls, check: CheckResult) -> Self:
         """Summarize a check."""
-        verdict = None if check.outcome == NOT_JUDGED else check.verdict
+        verdict = None if check.outcome == NOT_APPLICABLE else check.verdict
         return cls(checker=check.checker, verdict=verdict, applies=check.applies, summary=check.summary)
 
     @property
     def outcome(self) -> str:
         """The word to show."""
-        return self.verdict or NOT_JUDGED
+        return self.verdict or NOT_APPLICABLE
 
     @property
     def reason(self) -> str:
         """The summary, to be shown beside the outcome."""
-        return self.summary.removeprefix(f"{NOT_JUDGED}: ")
+        return self.summary.removeprefix(f"{NOT_APPLICABLE}: ")
 
 
 class FirstTry(Struct, frozen=True, kw_only=True):
@@ -58,10 +58,10 @@ class FirstTry(Struct, frozen=True, kw_only=True):
     why: str
     lost: int | None = None
     starved: str | None = None
-    folder: str
+    directory: str
 
 
-class Certainty(Struct, frozen=True, kw_only=True):
+class Confidence(Struct, frozen=True, kw_only=True):
     """The strength of the evidence that failovers lose no write.
 
     `tally` gives the counts in words. `sentence` adds the bound, and is None unless the runs justify one.
@@ -118,15 +118,15 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     saturation: Saturation | None = None
     measurement: Measurement | None = None
     checks: tuple[CheckLine, ...]
-    premises: tuple[Fact, ...] = ()
+    preconditions: tuple[Fact, ...] = ()
     skipped: str | None
     applies: bool = True
     interrupted: bool
     error: str | None
     warnings: tuple[str, ...]
-    deaths: tuple[Death, ...] = ()
+    unexpected_exits: tuple[UnexpectedExit, ...] = ()
     seconds: float
-    folder: str | None
+    directory: str | None
     first_try: FirstTry | None = None
     flaky: bool = False
 
@@ -138,19 +138,23 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 
-def summarise(result: RunResult, *, folder: Path | None) -> RunSummary:
+def summarise(result: RunResult, *, directory: Path | None) -> RunSummary:
     """Return the summary of a result."""
     checks = map(CheckLine.of, result.checks)
     shared = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
     fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
-    broken = struck(result.episodes, [Effect.DISK_FAILED])  # a server is right to stop there
-    deaths = tuple(death for death in result.deaths if death.node not in broken or death.status < 0)
-    fields.update(headline=result.headline, causes=causes, deaths=deaths)
-    fields.update(only_planned_work=only_planned_work(result.episodes) and not result.deaths)
-    place = None if folder is None else str(folder)
-    return RunSummary(folder=place, **fields)
+    broken = struck(result.injections, [Effect.DISK_FAILED])  # a server is right to stop there
+    unexpected_exits = tuple(
+        unexpected_exit
+        for unexpected_exit in result.unexpected_exits
+        if unexpected_exit.node not in broken or unexpected_exit.status < 0
+    )
+    fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
+    fields.update(only_planned_work=only_planned_work(result.injections) and not result.unexpected_exits)
+    place = None if directory is None else str(directory)
+    return RunSummary(directory=place, **fields)
 
 
 class CommandFailure(Struct, frozen=True, kw_only=True):
@@ -161,38 +165,38 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
     exit_code: int
 
 
-def side_by_side(cells: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
-    """Return the cells that ran on several backends, by their title and by the backend."""
+def side_by_side(test_cases: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
+    """Return the test cases that ran on several backends, by their title and by the backend."""
     found: dict[str, dict[str, RunSummary]] = {}
-    for cell in cells:
-        found.setdefault(cell.title, {})[cell.backend] = cell
+    for test_case in test_cases:
+        found.setdefault(test_case.title, {})[test_case.backend] = test_case
     return {title: by_backend for title, by_backend in found.items() if len(by_backend) > 1}
 
 
-def compared_backends(cells: Sequence[RunSummary]) -> tuple[str, ...]:
+def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
     """Return the backends that stand side by side, in order."""
     return tuple(
-        dict.fromkeys(backend for by_backend in side_by_side(cells).values() for backend in by_backend)
+        dict.fromkeys(backend for by_backend in side_by_side(test_cases).values() for backend in by_backend)
     )
 
 
 class MeasuredValue(Struct, frozen=True):
-    """One value in the comparison of modes. `cell` names the run that shows it."""
+    """One value in the comparison of modes. `test_case` names the run that shows it."""
 
     text: str
     detail: str = ""
-    cell: str | None = None
+    test_case: str | None = None
 
     def __str__(self) -> str:
-        return f"{self.text} ({self.detail})" if self.detail and self.cell else self.text
+        return f"{self.text} ({self.detail})" if self.detail and self.test_case else self.text
 
 
 class Comparison(Struct, frozen=True, kw_only=True):
-    """The textbook comparison of sync modes. Each row has one value for each mode."""
+    """The example comparison of sync modes. Each row has one value for each mode."""
 
     modes: tuple[str, ...]
     rows: Mapping[str, tuple[MeasuredValue, ...]]
 
 
 AGAIN = "-again"
-"""The suffix of the folder of a second try."""
+"""The suffix of the directory of a retry."""

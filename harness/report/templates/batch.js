@@ -1,4 +1,4 @@
-// Filters the list of cells by verdict and text. Without this script the list is complete.
+// Filters the list of test cases by verdict and text. Without this script the list is complete.
 (() => {
   const filter = document.getElementById("filter");
   const [verdict, search, count] = filter.querySelectorAll("select, input, output");

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import events
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.api.observer import StatusSample
 from harness.api.system import Role, System
 from harness.history.history import History, Operation
@@ -68,11 +68,11 @@ class Timeline(Struct, frozen=True, kw_only=True):
 def of_run(recording: Recording, result: RunResult, system: System | None) -> Timeline | None:
     """Return the timeline of a run. Without its `system`, the nodes' reports are left out."""
     history, state = recording.history, recording.state
-    axis = _axis(history, result.episodes, result.causes, state.started_ns if state else None)
+    axis = _axis(history, result.injections, result.causes, state.started_ns if state else None)
     if axis is None:
         return None
     names = tuple(dict.fromkeys(sample.node for sample in recording.statuses))
-    facts = NodeFacts(names=names, samples=recording.statuses, deaths=result.deaths)
+    facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.unexpected_exits)
     if system and history.origin:
         names = assembly.node_names(recording.scenario.nodes)
         every_ns = max(10_000_000, axis.end_ns // 8000)
@@ -89,11 +89,11 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
             if op.node is not None and op.return_ns is not None:
                 dropped.setdefault(op.node, []).append(op.return_ns)
         facts = replace(facts, dropped_ns=dropped)
-    return _timeline(history, axis, result.episodes, result.causes, facts)
+    return _timeline(history, axis, result.injections, result.causes, facts)
 
 
 def _axis(
-    history: History, episodes: Sequence[Episode], causes: Sequence[RootCause], started_ns: int | None
+    history: History, injections: Sequence[Injection], causes: Sequence[RootCause], started_ns: int | None
 ) -> TimeAxis | None:
     """Return the period from the start of the clients to the last event, or None if there is nothing to draw."""
     if not len(history):
@@ -102,7 +102,7 @@ def _axis(
         min(op.call_ns for op in history) if started_ns is None else started_ns,
         max(op.return_ns or op.call_ns for op in history),
         *(op.call_ns for op in _lost_writes(history, causes)),
-        *(episode.until_ns or episode.from_ns for episode in episodes),
+        *(injection.until_ns or injection.from_ns for injection in injections),
         *(step.at_ns for cause in causes for step in cause.steps if step.at_ns is not None),
     ]
     start_ns, end_ns = min(times_ns), max(times_ns)
@@ -118,14 +118,14 @@ def _axis(
 def _timeline(
     history: History,
     axis: TimeAxis,
-    episodes: Sequence[Episode],
+    injections: Sequence[Injection],
     causes: Sequence[RootCause],
     facts: NodeFacts,
 ) -> Timeline:
     plotted = Plotted.of(history, _rows(history, (cause.lost for cause in causes)))
-    of_nodes = {node: lanes.of_node(node, facts, episodes, axis.end_ns) for node in facts.names}
-    story = _story(history, causes)
-    rows = [*story, *of_nodes.values(), *lanes.of_faults(episodes, axis.end_ns)]
+    of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}
+    explanation = _explanation(history, causes)
+    rows = [*explanation, *of_nodes.values(), *lanes.of_faults(injections, axis.end_ns)]
     lags = lanes.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
     cited = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
     singles, texts = operations.singles(
@@ -134,10 +134,10 @@ def _timeline(
         named=np.concatenate((cited, _rows(history, (cause.operations for cause in causes)))),
         findings_ns=[
             *plotted.at_ns[cited].tolist(),
-            *(each.from_ns for row in story for each in row.moments),
+            *(each.from_ns for row in explanation for each in row.moments),
         ],
         faults_ns=[
-            at_ns for each in episodes for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
+            at_ns for each in injections for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
         ],
     )
     first_slice_ns, slice_ns, counts = operations.counted(plotted, without=singles)
@@ -175,7 +175,7 @@ def _timeline(
     )
 
 
-def _story(history: History, causes: Sequence[RootCause]) -> list[Track]:
+def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
     """Return a row with the numbered steps of the first cause, and one mark for each other cause."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
@@ -195,7 +195,7 @@ def _story(history: History, causes: Sequence[RootCause]) -> list[Track]:
                 TrackSpan(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
             )
     pins.sort(key=lambda pin: pin.from_ns)
-    return [Track(kind="story", name="finding", moments=pins)] if pins else []
+    return [Track(kind="explanation", name="finding", moments=pins)] if pins else []
 
 
 def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operation]:

@@ -14,8 +14,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import events
-from harness.api.injection import Effect, Episode
-from harness.api.machine import CLIENTS, Death
+from harness.api.injection import Effect, Injection
+from harness.api.machine import CLIENTS, UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.report import summary_text
@@ -38,7 +38,7 @@ class TrackSpan(Struct, frozen=True, array_like=True):
 
 
 class Track(Struct, frozen=True, kw_only=True):
-    """One row of the kind "node", "fault" or "story". Its periods and its moments are sorted by time."""
+    """One row of the kind "node", "fault" or "explanation". Its periods and its moments are sorted by time."""
 
     kind: str
     name: str
@@ -51,31 +51,33 @@ def shown(text: str, most: int = 200) -> str:
     return escape_invisible(text if len(text) <= most else f"{text[: most - 1]}…")
 
 
-def of_faults(episodes: Sequence[Episode], end_ns: int) -> list[Track]:
-    """Return a row for each kind of fault, and more rows where episodes of one kind overlap."""
-    frequent = dict(Counter(episode.fault for episode in episodes).most_common(MOST_KINDS))
+def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
+    """Return a row for each kind of fault, and more rows where injections of one kind overlap."""
+    frequent = dict(Counter(injection.fault for injection in injections).most_common(MOST_KINDS))
     by_kind: dict[str, list[list[TrackSpan]]] = {}
-    for episode in sorted(episodes, key=lambda episode: episode.from_ns):
-        rows = by_kind.setdefault(episode.fault if episode.fault in frequent else "other", [])
-        if free := next((row for row in rows if row[-1].until_ns <= episode.from_ns), None):
-            free.append(_band(episode, end_ns))
+    for injection in sorted(injections, key=lambda injection: injection.from_ns):
+        rows = by_kind.setdefault(injection.fault if injection.fault in frequent else "other", [])
+        if free := next((row for row in rows if row[-1].until_ns <= injection.from_ns), None):
+            free.append(_band(injection, end_ns))
         elif len(rows) < MOST_ROWS_OF_A_KIND:
-            rows.append([_band(episode, end_ns)])
+            rows.append([_band(injection, end_ns)])
         else:
-            min(rows, key=lambda row: row[-1].until_ns).append(_band(episode, end_ns))
+            min(rows, key=lambda row: row[-1].until_ns).append(_band(injection, end_ns))
     return [
         Track(kind="fault", name=shown(kind), periods=row) for kind, rows in by_kind.items() for row in rows
     ]
 
 
-def _band(episode: Episode, end_ns: int) -> TrackSpan:
-    doubt = "" if episode.injection_proven else "(idle)" if episode.idle else "(no evidence)"
-    label = " ".join(filter(None, (episode.fault, ", ".join(episode.aimed_at), doubt)))
+def _band(injection: Injection, end_ns: int) -> TrackSpan:
+    inconclusive_finding = (
+        "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
+    )
+    label = " ".join(filter(None, (injection.fault, ", ".join(injection.aimed_at), inconclusive_finding)))
     return TrackSpan(
-        episode.from_ns,
-        max(episode.from_ns, end_ns if episode.until_ns is None else episode.until_ns),
-        "tl-band tl-doubted" if doubt else "tl-band",
-        shown(f"{label} · {episode.detail}" if episode.detail else label),
+        injection.from_ns,
+        max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns),
+        "tl-band tl-doubted" if inconclusive_finding else "tl-band",
+        shown(f"{label} · {injection.detail}" if injection.detail else label),
     )
 
 
@@ -92,22 +94,27 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     names: Sequence[str] = ()
     samples: Sequence[StatusSample] = ()
     reported: Sequence[events.NodeEvent] = ()
-    deaths: Sequence[Death] = ()
+    unexpected_exits: Sequence[UnexpectedExit] = ()
     dropped_ns: Mapping[str, Sequence[int]] = {}
     """For a system without reports: when each node acknowledged the writes that no node has in the end."""
 
 
-def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: int) -> Track:
+def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns: int) -> Track:
     """Return the lane of a node."""
     samples = [sample for sample in facts.samples if sample.node == node]
     reported = [event for event in facts.reported if event.node == node]
-    deaths = [death for death in facts.deaths if death.node == node]
+    unexpected_exits = [
+        unexpected_exit for unexpected_exit in facts.unexpected_exits if unexpected_exit.node == node
+    ]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
     lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
-    conditions = [*_struck(node, facts.names, episodes, end_ns), *_periods(lags, end_ns)]
+    conditions = [*_struck(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
-        conditions += (TrackSpan(death.at_ns, death.at_ns, DOWN, "down (died)") for death in deaths)
+        conditions += (
+            TrackSpan(unexpected_exit.at_ns, unexpected_exit.at_ns, DOWN, "down (died)")
+            for unexpected_exit in unexpected_exits
+        )
         conditions = [_until_restart(each, starts, end_ns) for each in conditions]
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
@@ -121,7 +128,10 @@ def of_node(node: str, facts: NodeFacts, episodes: Sequence[Episode], end_ns: in
     moments = [
         *_reported(reported),
         *(_moment(at_ns, f"{node} {text}", grave=True) for at_ns, text in rejoins),
-        *(_moment(death.at_ns, death.description, grave=True) for death in deaths),
+        *(
+            _moment(unexpected_exit.at_ns, unexpected_exit.description, grave=True)
+            for unexpected_exit in unexpected_exits
+        ),
     ]
     return Track(
         kind="node",
@@ -153,25 +163,27 @@ def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackS
     ]
 
 
-def _struck(node: str, nodes: Sequence[str], episodes: Sequence[Episode], end_ns: int) -> Iterator[TrackSpan]:
+def _struck(
+    node: str, nodes: Sequence[str], injections: Sequence[Injection], end_ns: int
+) -> Iterator[TrackSpan]:
     """Yield the periods in which a proven fault kept the node down or cut off."""
-    for episode in episodes:
-        if not episode.injection_proven:
+    for injection in injections:
+        if not injection.injection_proven:
             continue
-        period = episode.from_ns, episode.healing_ns or episode.until_ns or end_ns
-        if node in episode.targets and episode.has_effect(Effect.SHUT_DOWN):  # it may work until its exit
-            yield TrackSpan(episode.injected_ns or period[0], period[1], DOWN, "shut down")
-        elif node in episode.targets and episode.has_effect(Effect.KILLED):
-            yield TrackSpan(*period, DOWN, f"down ({episode.fault})")
-        elif node in episode.targets and episode.has_effect(Effect.PAUSED):
+        period = injection.from_ns, injection.healing_ns or injection.until_ns or end_ns
+        if node in injection.targets and injection.has_effect(Effect.SHUT_DOWN):  # it may work until its exit
+            yield TrackSpan(injection.injected_ns or period[0], period[1], DOWN, "shut down")
+        elif node in injection.targets and injection.has_effect(Effect.KILLED):
+            yield TrackSpan(*period, DOWN, f"down ({injection.fault})")
+        elif node in injection.targets and injection.has_effect(Effect.PAUSED):
             yield TrackSpan(*period, DOWN, "paused")
-        elif label := _cut_off(node, nodes, episode):
+        elif label := _cut_off(node, nodes, injection):
             yield TrackSpan(*period, CUT, label)
 
 
-def _cut_off(node: str, nodes: Sequence[str], episode: Episode) -> str:
-    """Say from whom an episode separates the node. If a minority is cut off, the majority is not."""
-    links = {link for proof in episode.injected for link in proof.cut}
+def _cut_off(node: str, nodes: Sequence[str], injection: Injection) -> str:
+    """Say from whom an injection separates the node. If a minority is cut off, the majority is not."""
+    links = {link for evidence in injection.injected for link in evidence.cut}
     apart = {one: [b for b in nodes if (one, b) in links or (b, one) in links] for one in (*nodes, CLIENTS)}
     minority = [one for one in nodes if 2 * len(apart[one]) >= len(nodes)]
     others = apart[node] if node in minority or not minority else []

@@ -13,7 +13,7 @@ from harness.report.timeline.operations import LAYERS, LOST, Plotted
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
-"""The picture shows one point, and one period of each look, in each cell of this grid."""
+"""The picture shows one point, and one period of each look, in each bucket of this grid."""
 
 LEAST_LAG_NS = 300_000_000
 """The axis of the lag reaches at least this far, so that a healthy replica's line is flat."""
@@ -106,10 +106,10 @@ def latency(plotted: Plotted, axis: TimeAxis) -> Panel:
     (low, high), edges, paths = decades(plotted), _edges(axis, len(plotted.at_ns)), {}
     powers = np.where(plotted.took_ns < 0, high, np.log10(np.maximum(plotted.took_ns, 10**low)))
     x, height = (plotted.at_ns - axis.start_ns) / (axis.end_ns - axis.start_ns), (powers - low) / (high - low)
-    cells = (x * _COLUMNS).astype(np.int64) * (_ROWS + 1) + (height * _ROWS).astype(np.int64)
+    buckets = (x * _COLUMNS).astype(np.int64) * (_ROWS + 1) + (height * _ROWS).astype(np.int64)
     for number, layer in enumerate(LAYERS):
         rows = np.flatnonzero((plotted.layer == number) & (x >= 0))
-        rows = rows[np.unique(cells[rows], return_index=True)[1]]
+        rows = rows[np.unique(buckets[rows], return_index=True)[1]]
         points = zip((100 * x[rows]).tolist(), (100 - 100 * height[rows]).tolist(), strict=True)
         paths[f"tl-points tl-{layer}"] = "".join(f"M{left:.1f} {top:.0f}h0" for left, top in points)
     rows = np.flatnonzero(plotted.layer <= LOST)

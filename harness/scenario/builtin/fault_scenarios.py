@@ -1,7 +1,7 @@
 """The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
 
 A failure has the same steps for every mode, system and backend. Only its waits follow the system's
-timeouts, and Acked acts as the operator of a system that can't replace its own primary. The *premises* of the
+timeouts, and Acked acts as the operator of a system that can't replace its own primary. The *preconditions* of the
 steps say what must have happened for the failure to have asked its question.
 
 *Cut off* means from the other nodes: the clients still write. *Lost* means that the power and the disk
@@ -36,13 +36,13 @@ from harness.scenario.builtin.steps import (
     tried,
     without_successor,
 )
-from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
+from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 NONE = "none"
 """The baseline, which has no fault."""
 
 WITHOUT_FAULTS = frozenset((PROBE, NONE))
-"""The cells in which nothing fails. They never count as failures that a system has passed."""
+"""The test cases in which nothing fails. They never count as failures that a system has passed."""
 
 
 UNSENT_S = 0.15
@@ -98,8 +98,8 @@ def _own(fault_scenario: OwnFaultScenario, pace: Pace) -> Iterator[FaultStep]:
     yield from lose_primary(pace, pace.calm_s, tried(last, pace.bound_s))
 
 
-def _alone(pace: Pace, seconds: float) -> Premise:
-    """Return the premise that clients wrote to the `old` primary since it is `alone`, for `seconds` if it blocks.
+def _alone(pace: Pace, seconds: float) -> Precondition:
+    """Return the precondition that clients wrote to the `old` primary since it is `alone`, for `seconds` if it blocks.
 
     A primary that needs no replica is only slow if it is silent for a moment. And the store's surely goes on.
     """
@@ -107,19 +107,25 @@ def _alone(pace: Pace, seconds: float) -> Premise:
         return tried("alone", seconds, "old")
     if pace.real:
         return tried("alone", max(seconds, 3 * pace.calm_s), "old")
-    return Premise(Claim.ACKNOWLEDGED, of="old", since="alone")
+    return Precondition(PreconditionKind.ACKNOWLEDGED, of="old", since="alone")
 
 
-def _cut_off(for_s: float, *premises: Premise) -> FaultStep:
+def _cut_off(for_s: float, *preconditions: Precondition) -> FaultStep:
     options = {"shape": "primary-isolated", "brief": True}
     return FaultStep(
-        fault="partition", target="$old", at_s=0, for_s=for_s, bind="alone", during=premises, options=options
+        fault="partition",
+        target="$old",
+        at_s=0,
+        for_s=for_s,
+        bind="alone",
+        during=preconditions,
+        options=options,
     )
 
 
-def _back(pace: Pace, after: str) -> Iterator[Premise]:
-    """Yield the premises of an old primary's return. One that still leads may give up waiting at a time-out."""
-    yield Premise(Claim.RETURNED, of="old", after=after, count=2)
+def _back(pace: Pace, after: str) -> Iterator[Precondition]:
+    """Yield the preconditions of an old primary's return. One that still leads may give up waiting at a timeout."""
+    yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
     if pace.real and pace.longest_timeout_s:
         yield replace(tried(None, pace.beyond_s, "old"), after=after)
 
@@ -162,7 +168,7 @@ def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
         at_s=0,
         for_s=after_loss_s(pace.beyond_s),
         bind="alone",
-        during=(Premise(Claim.STRUCK, count=len(pace.contract.nodes) - 1),),
+        during=(Precondition(PreconditionKind.STRUCK, count=len(pace.contract.nodes) - 1),),
         options={"keep_coordinator": True},
     )
     yield from _lose_lonely_primary(pace)
@@ -179,7 +185,9 @@ def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
     yield FaultStep(
         fault="partition", target=target, at_s=0, for_s=after_loss_s(LAG_S), bind="lag", options=_ISOLATED
     )
-    yield from lose_primary(pace, LAG_S, Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES))
+    yield from lose_primary(
+        pace, LAG_S, Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
+    )
 
 
 def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
@@ -194,7 +202,9 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
         target="needed" if waits else "replicas",
         at_s=slow_s,
         for_s=cut_s + BEAT_S - slow_s,
-        before=(Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES),) if spares else (),
+        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),)
+        if spares
+        else (),
         optional=True,  # a replica that never flushes has all its writes pending
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
@@ -214,7 +224,7 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
-    replaced = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES)
+    replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
     yield pin(LAG_S + BRIEF_S, *_back(pace, "paused"))
     yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
     if pace.manual:
@@ -222,7 +232,10 @@ def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
-    replaced, heal_s = Premise(Claim.SUCCESSOR, of="old", count=SOME_WRITES), LAG_S + BRIEF_S + BEAT_S
+    replaced, heal_s = (
+        Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES),
+        LAG_S + BRIEF_S + BEAT_S,
+    )
     yield pin(heal_s + BRIEF_S, *_back(pace, "alone"))
     yield _cut_off(heal_s, replace(replaced, after="restart"))
     if pace.manual:
@@ -254,7 +267,7 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
         target="primary",
         at_s=0,
         for_s=full_s + BEAT_S,
-        during=(Premise(Claim.NEEDED_ROOM, count=SOME_WRITES), tried(None, LAG_S)),
+        during=(Precondition(PreconditionKind.NEEDED_ROOM, count=SOME_WRITES), tried(None, LAG_S)),
         optional=True,
         bind="full",
     )
@@ -285,14 +298,14 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "primary-isolated": FaultScenario(
         group=Group.NETWORK,
-        what="the primary is cut off beyond its time-outs, then lost",
+        what="the primary is cut off beyond its timeouts, then lost",
         asks="does it go on alone?",
         steps=_primary_isolated,
         nodes=2,
         failover=True,
     ),
     "replicas-down": FaultScenario(
-        what="all replicas are down beyond the primary's time-outs, then the primary is lost, and they return",
+        what="all replicas are down beyond the primary's timeouts, then the primary is lost, and they return",
         asks="does it go on alone when its connections close?",
         steps=_replicas_down,
         nodes=2,

@@ -22,10 +22,10 @@ from harness.scenario.builtin.steps import (
     tried,
     without_successor,
 )
-from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
+from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 _DELAY = {"delay_ms": 50}
-"""Keeps some writes on their way at every moment, and is well within every time-out."""
+"""Keeps some writes on their way at every moment, and is well within every timeout."""
 
 _SHUTDOWN_DELAY = {"delay_ms": 120}
 """The newest write must still be on its way when a busy host has delivered the signal."""
@@ -43,12 +43,17 @@ _TURN_S = BRIEF_S + BEAT_S
 
 
 def _switchover(pace: Pace) -> Iterator[FaultStep]:
-    yield _delay(pace, 0, LAG_S + BEAT_S, Premise(Claim.ACKNOWLEDGED, after="switchover", count=SOME_WRITES))
+    yield _delay(
+        pace,
+        0,
+        LAG_S + BEAT_S,
+        Precondition(PreconditionKind.ACKNOWLEDGED, after="switchover", count=SOME_WRITES),
+    )
     yield FaultStep(
         fault="switchover",
         target="$lag",
         at_s=LAG_S,
-        before=(Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
+        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
         when=Condition.ACKNOWLEDGED,
         bind="switchover",
     )
@@ -56,11 +61,14 @@ def _switchover(pace: Pace) -> Iterator[FaultStep]:
 
 def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
     """A careful operator goes on once a node is back. The delay makes writes wait at the primary's shutdown."""
-    replicas, back = len(pace.contract.nodes) - 1, tuple[Premise, ...]()
+    replicas, back = len(pace.contract.nodes) - 1, tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
         yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=back, wait_s=pace.start_s)
-        back = (Premise(Claim.CAUGHT_UP, of=name, after=name), Premise(Claim.ACKNOWLEDGED, after=name))
+        back = (
+            Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name),
+            Precondition(PreconditionKind.ACKNOWLEDGED, after=name),
+        )
     if not replicas:
         yield _stop(0, BRIEF_S, "last")
         return
@@ -69,7 +77,7 @@ def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
     yield replace(
         _stop(at_s + BEAT_S, BRIEF_S, "last"),
         target="$lag",
-        before=(Premise(Claim.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
+        before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
     )
 
 
@@ -78,7 +86,7 @@ def _replicas_stopped(pace: Pace) -> Iterator[FaultStep]:
     names = [*(f"turn-{number}" for number in range(1, len(pace.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(after_loss_s(lost_s))
-    went_on: tuple[Premise, ...] = ()
+    went_on: tuple[Precondition, ...] = ()
     for number, name in enumerate(names):
         yield replace(_stop(number * LAG_S, after_loss_s(lost_s) - number * LAG_S, name), before=went_on)
         went_on = (tried(name, pace.beyond_s, "old"),)
@@ -94,11 +102,17 @@ def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
     yield replace(
         _kill("others", all_dead_s, all_back_s - all_dead_s, "rest"),
-        before=(Premise(Claim.SUCCESSOR, of="old", since="old", count=SOME_WRITES),),
+        before=(Precondition(PreconditionKind.SUCCESSOR, of="old", since="old", count=SOME_WRITES),),
         during=(
             *STRUCK,
-            Premise(Claim.RAN, of="old", after="old", count=SOME_WRITES, seconds=round(pace.beyond_s, 3)),
-            Premise(Claim.RETURNED, of="old", after="old"),
+            Precondition(
+                PreconditionKind.RAN,
+                of="old",
+                after="old",
+                count=SOME_WRITES,
+                seconds=round(pace.beyond_s, 3),
+            ),
+            Precondition(PreconditionKind.RETURNED, of="old", after="old"),
         ),
         wait_s=round(pace.bound_s + pace.start_s, 3),
     )
@@ -106,7 +120,7 @@ def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
-    """The primary returns once a successor acknowledges writes, or after all time-outs."""
+    """The primary returns once a successor acknowledges writes, or after all timeouts."""
     dead_s, away_s = 3 * BEAT_S, LAG_S
     silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the store answers while it copies
     if pace.manual or (pace.operated and pace.contract.failover.kind is Failover.AUTOMATIC):
@@ -115,7 +129,10 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
     yield FaultStep(fault="flaky", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE)
     yield replace(
         _kill("last-primary", dead_s, away_s, "old"),
-        before=(Premise(Claim.REBUILDING, of="wiped", after="wiped", seconds=silent_s), tried("wiped", 0)),
+        before=(
+            Precondition(PreconditionKind.REBUILDING, of="wiped", after="wiped", seconds=silent_s),
+            tried("wiped", 0),
+        ),
         until=None if pace.manual else Condition.ACKNOWLEDGED,
         wait_s=round(pace.beyond_s, 3),
     )
@@ -123,7 +140,7 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=dead_s + BRIEF_S, optional=True)
 
 
-def _delay(pace: Pace, at_s: float, for_s: float, *premises: Premise) -> FaultStep:
+def _delay(pace: Pace, at_s: float, for_s: float, *preconditions: Precondition) -> FaultStep:
     """Return the step that delays the packets of the next node, and names it `lag`."""
     return FaultStep(
         fault="flaky",
@@ -131,7 +148,7 @@ def _delay(pace: Pace, at_s: float, for_s: float, *premises: Premise) -> FaultSt
         target="next",
         at_s=at_s,
         for_s=for_s,
-        during=premises,
+        during=preconditions,
         wait_s=pace.start_s,
         bind="lag",
         options=_DELAY,

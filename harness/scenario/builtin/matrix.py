@@ -1,6 +1,6 @@
-"""The cells of the matrix: each mode against each failure, or against single faults.
+"""The test cases of the matrix: each mode against each failure, or against single faults.
 
-The same column always gives the same steps. Its seed is the same in every mode, so its cells can be compared.
+The same column always gives the same steps. Its seed is the same in every mode, so its test cases can be compared.
 """
 
 import hashlib
@@ -30,10 +30,10 @@ from harness.scenario.scenario import (
     DEFAULT_BACKEND,
     DEFAULT_SYSTEM,
     RATE,
-    Claim,
     Condition,
     FaultStep,
-    Premise,
+    Precondition,
+    PreconditionKind,
     Scenario,
 )
 from harness.scenario.yaml_document import InvalidValue, hint
@@ -53,7 +53,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     `faults` are single faults, each `NAME` or `NAME:VARIANT`. `examples` names example scenarios, and
     `scenarios` are the user's own. Whatever is named replaces the default. `full` adds the usual single faults
-    and the system's examples to the default. Each cell runs with the same seed on each of the `backends`.
+    and the system's examples to the default. Each test case runs with the same seed on each of the `backends`.
     """
 
     modes: tuple[Mode, ...] = ()
@@ -98,7 +98,7 @@ class MatrixColumn(Struct, frozen=True):
 
     @property
     def title(self) -> str:
-        """The column's part of a cell's name."""
+        """The column's part of a test case's name."""
         return "-".join(filter(None, (self.name, self.label)))
 
 
@@ -114,8 +114,8 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
     except UsageError as error:
         raise UsageError(f"--system {plan.system}: {error}") from error
     examples = [
-        scenario_file.parse(text, f"textbook/{file}").name
-        for file, text in textbook_texts(plan.system)
+        scenario_file.parse(text, f"examples/{file}").name
+        for file, text in example_texts(plan.system)
         if not set(names) <= offered.keys()
     ]
     for name in names:
@@ -133,7 +133,7 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
 
 
 def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Let the backend choose what the user has left open. That leaves out the cells for latency.
+    """Let the backend choose what the user has left open. That leaves out the test cases for latency.
 
     Return the plan, and lines that tell the user what was chosen.
     """
@@ -172,14 +172,14 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 
 
 def usual_jobs(plan: Plan, cpus: int) -> int:
-    """Return how many cells run at a time, unless the user chooses."""
+    """Return how many test cases run at a time, unless the user chooses."""
     # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
 
 def refuse_changes(changes: Sequence[Override]) -> None:
-    """Raise UsageError for a change to a field that makes the cells differ."""
+    """Raise UsageError for a change to a field that makes the test cases differ."""
     for each in changes:
         if each.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
             raise UsageError(f"{each.label}: the matrix chooses that itself, or has an option for it")
@@ -240,7 +240,7 @@ def guarded(cluster: Scenario, column: MatrixColumn) -> str:
 
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
-    """Yield what a reader of a cell must know: which settings Acked has changed, and who replaces the primary."""
+    """Yield what a reader of a test case must know: which settings Acked has changed, and who replaces the primary."""
     if column.variant:
         return
     if column.name == probe.PROBE:
@@ -261,7 +261,7 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
 
 
 def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
-    """Return the scenario of a cell. `cluster` gives all but the faults, and its time limit sets their pace.
+    """Return the scenario of a test case. `cluster` gives all but the faults, and its time limit sets their pace.
 
     A failure outlasts the cluster's timeouts, and also a timeout of `outlast_s`.
     """
@@ -318,17 +318,22 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
 
 
 def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
-    """Move the steps behind the calm start, bound their waits, and add the premises that all failures share."""
+    """Move the steps behind the calm start, bound their waits, and add the preconditions that all failures share."""
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
         before, when, more_s = step.before, step.when, pace.start_s / 4
         if step.at_s == first_fault_s:
-            writing = Premise(Claim.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s))
+            writing = Precondition(
+                PreconditionKind.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s)
+            )
             before, when = (writing, *before), when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:
-            before, more_s = (Premise(Claim.ACKNOWLEDGED, count=enough), *before), pace.start_s
-        # A condition may never come true. A premise should, so it gets the time that a busy host needs.
+            before, more_s = (
+                (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
+                pace.start_s,
+            )
+        # A condition may never come true. A precondition should, so it gets the time that a busy host needs.
         wait_s = pace.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
@@ -347,19 +352,19 @@ def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> Fau
 
 
 def seed_of(seed: int, name: str) -> int:
-    """Return the seed of the cell `name` in a verification with `seed`: stable, and below 2**48."""
+    """Return the seed of the test case `name` in a verification with `seed`: stable, and below 2**48."""
     return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
 
 
-def textbook_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
+def example_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
     """Return the files of a system's examples, sorted by name. A system without any gets the default system's."""
     maker = plugins.load(System, system)
-    return sorted(maker.examples.glob("*.yaml")) if maker.examples else textbook_files()
+    return sorted(maker.examples.glob("*.yaml")) if maker.examples else example_files()
 
 
-def textbook_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:
-    """Yield file name and text of every textbook case, sorted by name."""
-    return ((file.name, file.read_text(encoding="utf-8")) for file in textbook_files(system))
+def example_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:
+    """Yield file name and text of every example scenario, sorted by name."""
+    return ((file.name, file.read_text(encoding="utf-8")) for file in example_files(system))
 
 
 def refuse_unknown(what: str, names: Sequence[str], allowed: tuple[str, ...]) -> None:

@@ -31,7 +31,7 @@ _RESEND_S = 0.2
 
 
 def prepare(cluster: Scenario) -> Scenario:
-    """Return the cluster with the checker that measures, a light load, and time-outs that outlast a stall."""
+    """Return the cluster with the checker that measures, a light load, and timeouts that outlast a stall."""
     cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
     settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
     return replace(
@@ -46,7 +46,7 @@ def notes(cluster: Scenario) -> Iterator[str]:
     """Say which settings `prepare` changes."""
     settings = prepare(cluster).settings.items()
     if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
-        yield f"The probe ran with {', '.join(changed)}, so that these time-outs outlast a stall."
+        yield f"The probe ran with {', '.join(changed)}, so that these timeouts outlast a stall."
 
 
 def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:

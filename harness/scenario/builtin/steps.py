@@ -1,4 +1,4 @@
-"""What a failure consists of, and the steps and premises that several failures share."""
+"""What a failure consists of, and the steps and preconditions that several failures share."""
 
 import enum
 from collections.abc import Callable, Iterator
@@ -8,7 +8,7 @@ from msgspec import Struct
 from harness.api.contract import Contract, Failover
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
-from harness.scenario.scenario import Claim, Condition, FaultStep, Premise
+from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 BEAT_S = 0.05
 """The time between steps that only need an order."""
@@ -22,8 +22,8 @@ LAG_S = 0.5
 SOME_WRITES = 5
 """So many acknowledgements show that a server goes on under a fault."""
 
-STRUCK = (Premise(Claim.STRUCK),)
-"""The premise that a fault has struck all its targets."""
+STRUCK = (Precondition(PreconditionKind.STRUCK),)
+"""The precondition that a fault has struck all its targets."""
 
 
 class Group(enum.StrEnum):
@@ -91,7 +91,7 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     small_files: bool = False
     """The system runs with its `crash_settings` and `key_bytes`, so that it soon needs more room."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
-    """Returns why a contract rules out the premises of the steps, if it does. The failure then does not apply."""
+    """Returns why a contract rules out the preconditions of the steps, if it does. The failure then does not apply."""
 
 
 def without_successor(contract: Contract) -> str:
@@ -106,12 +106,14 @@ def without_successor(contract: Contract) -> str:
     return ""
 
 
-def tried(since: str | None, seconds: float, of: str | None = None) -> Premise:
-    """Return the premise that clients wrote `since` a step, for `seconds` if the server blocks."""
-    return Premise(Claim.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3))
+def tried(since: str | None, seconds: float, of: str | None = None) -> Precondition:
+    """Return the precondition that clients wrote `since` a step, for `seconds` if the server blocks."""
+    return Precondition(
+        PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
+    )
 
 
-def pin(until_s: float, *premises: Premise) -> FaultStep:
+def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
     """Return the step that keeps some clients with the primary, and names it `old`."""
     return FaultStep(
         fault="pin-clients",
@@ -119,12 +121,12 @@ def pin(until_s: float, *premises: Premise) -> FaultStep:
         at_s=-BEAT_S,
         for_s=until_s + BEAT_S,
         bind="old",
-        during=premises,
+        during=preconditions,
     )
 
 
 def lose_primary(
-    pace: Pace, at_s: float, *premises: Premise, primary: str = "last-primary"
+    pace: Pace, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
 ) -> Iterator[FaultStep]:
     """Yield the loss of the primary. Its machine returns blank, once a successor acknowledges writes.
 
@@ -136,7 +138,7 @@ def lose_primary(
         target=primary,
         at_s=at_s,
         for_s=LAG_S,
-        before=premises,
+        before=preconditions,
         bind="lost",
     )
     yield FaultStep(

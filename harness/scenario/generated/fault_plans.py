@@ -4,7 +4,7 @@ Each plan uses only a few kinds of fault, because one kind can hide the bugs tha
 testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timeouts:
 
 - Half of the crashes hit a step on the way to an acknowledgement.
-- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade time-out that
+- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade timeout that
   this fault or the previous one started.
 - A fault may closely follow another fault, overlap it, end with it, or hit the same nodes.
 - If the clients pause, the plan may begin with a *lease race*. One replica loses contact with the primary only.
@@ -134,7 +134,7 @@ class Planner:
         return steps
 
     def _isolation(self, at_s: float) -> Iterator[FaultStep]:
-        """Yield a fault that keeps the primary from its replicas for longer than a time-out, and a failover."""
+        """Yield a fault that keeps the primary from its replicas for longer than a timeout, and a failover."""
         fault, options = next(iter(self._steps.isolating.items()))
         for_s = self._draws.choice(self._steps.timeouts_s) * (1.5 + self._draws.unit())
         yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))

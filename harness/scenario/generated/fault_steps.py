@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.fault import Fault
 from harness.api.injection import Effect
-from harness.api.machine import Ability
+from harness.api.machine import Capability
 from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.errors import SettingError
@@ -33,23 +33,23 @@ FAILOVER_S = 1.0
 
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
-    """Return the kinds of fault that a search uses by default, on machines that are `lacking` these abilities."""
+    """Return the kinds of fault that a search uses by default, on machines that are `lacking` these capabilities."""
     return tuple(kind for kind in possible(lacking) if ours(kind) and in_fuzzing()[kind].covered)
 
 
 def possible(lacking: Collection[str]) -> Sequence[str]:
-    """Return the kinds of fault that need none of the `lacking` abilities."""
+    """Return the kinds of fault that need none of the `lacking` capabilities."""
     return tuple(kind for kind in in_fuzzing() if not lacking or needs(kind).keys().isdisjoint(lacking))
 
 
 @functools.cache
-def needs(kind: str) -> Mapping[str, Ability]:
-    """Return the abilities that a fault needs without options, by name."""
+def needs(kind: str) -> Mapping[str, Capability]:
+    """Return the capabilities that a fault needs without options, by name."""
     try:
         needed = assembly.fault(FaultStep(fault=kind, at_s=0)).needs
     except SettingError:  # it requires an option
         needed = plugins.load(Fault, kind).needs
-    return {ability.__name__: ability for ability in needed}
+    return {capability.__name__: capability for capability in needed}
 
 
 def effects(*kinds: str) -> frozenset[Effect]:
@@ -59,7 +59,7 @@ def effects(*kinds: str) -> frozenset[Effect]:
 
 
 class Timing(Struct, frozen=True, kw_only=True):
-    """A system's time-outs, the factor by which they stretch a plan, and whether an operator fails over.
+    """A system's timeouts, the factor by which they stretch a plan, and whether an operator fails over.
 
     A `careful` operator promotes only the most advanced replica, after a crash of the primary.
     """
@@ -71,14 +71,14 @@ class Timing(Struct, frozen=True, kw_only=True):
     final_cut: bool = False
     """The system and the machines allow a final power cut."""
     lacking: tuple[str, ...] = ()
-    """The abilities that some fault needs, and that the system or the machines lack."""
+    """The capabilities that some fault needs, and that the system or the machines lack."""
 
 
 class StepDraws:
     """Draws fault steps of the given `kinds` for a scenario. No step begins in the last `last_s`.
 
     All times are unstretched: `scale` stretches the finished plan. A step loses its options if they need an
-    ability that is `lacking`. The kinds in `removing` can take a node away from the others.
+    capability that is `lacking`. The kinds in `removing` can take a node away from the others.
     """
 
     def __init__(
@@ -225,6 +225,6 @@ class Chains:
         )
 
     def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
-        """Return a step with changed fields. Its waits outlast the system's time-outs."""
+        """Return a step with changed fields. Its waits outlast the system's timeouts."""
         step = replace(step, **changes)
         return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

@@ -52,11 +52,11 @@ REAL_FINAL_CUT = 0.3
 """The share of real runs with a final power cut, if the search may draw power cuts. All simulated runs have it."""
 
 TIMEOUTS_S: tuple[float, ...] = (1.0, 2.0)
-"""The time-outs that a search assumes of a system that declares none."""
+"""The timeouts that a search assumes of a system that declares none."""
 
 PLANNED_S = 1.4
 LONGEST_S = 60.0
-"""Plans suit time-outs up to `PLANNED_S`, and are stretched for longer ones. No run waits beyond `LONGEST_S`."""
+"""Plans suit timeouts up to `PLANNED_S`, and are stretched for longer ones. No run waits beyond `LONGEST_S`."""
 
 
 class FuzzTarget(Struct, frozen=True, kw_only=True):
@@ -64,7 +64,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
 
     The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
     given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
-    abilities that the machines lack. `kept` has the fields of a scenario that the user set.
+    capabilities that the machines lack. `kept` has the fields of a scenario that the user set.
     """
 
     system: str = DEFAULT_SYSTEM
@@ -173,7 +173,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 
 
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
-    """Ask the system for its time-outs and its failover. A search space has time-outs that suit the plans."""
+    """Ask the system for its timeouts and its failover. A search space has timeouts that suit the plans."""
     try:
         system = assembly.system(scenario)
         manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(

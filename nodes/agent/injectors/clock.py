@@ -57,23 +57,23 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
-def jump(folder: Path, by_ns: int) -> None:
-    """Move the wall clock. The original state is saved in `folder`."""
-    _save(folder)
+def jump(directory: Path, by_ns: int) -> None:
+    """Move the wall clock. The original state is saved in `directory`."""
+    _save(directory)
     time.clock_settime_ns(time.CLOCK_REALTIME, time.time_ns() + by_ns)
 
 
-def drift(folder: Path, ppm: int) -> None:
+def drift(directory: Path, ppm: int) -> None:
     """Make the clocks run `ppm` millionths too fast (0: at their original speed); OSError beyond MAX_PPM."""
-    _save(folder)
-    original = _Speed(*json.loads((folder / SAVED).read_text())["speed"])
+    _save(directory)
+    original = _Speed(*json.loads((directory / SAVED).read_text())["speed"])
     ticks = round(ppm / 100)  # the tick has steps of 100 ppm, and the frequency covers the rest
     _adjust(_Speed(original.tick + ticks, original.frequency + ((ppm - ticks * 100) << 16)))
 
 
-def restore(folder: Path) -> None:
-    """Restore the state saved in `folder`, if any. After a reboot, the clocks are already right."""
-    file = folder / SAVED
+def restore(directory: Path) -> None:
+    """Restore the state saved in `directory`, if any. After a reboot, the clocks are already right."""
+    file = directory / SAVED
     if not file.exists():
         return
     saved = json.loads(file.read_text() or "{}")  # a power cut may have left the file empty
@@ -86,11 +86,11 @@ def restore(folder: Path) -> None:
     file.unlink()
 
 
-def _save(folder: Path) -> None:
-    if not (folder / SAVED).exists():
-        new = folder / f"{SAVED}.new"  # a full disk must leave no file, rather than an empty one
+def _save(directory: Path) -> None:
+    if not (directory / SAVED).exists():
+        new = directory / f"{SAVED}.new"  # a full disk must leave no file, rather than an empty one
         new.write_text(json.dumps({"kernel": boot_id(), "ahead_ns": _ahead_ns(), "speed": _speed()}))
-        new.replace(folder / SAVED)
+        new.replace(directory / SAVED)
     _signal_time_services(signal.SIGSTOP)
 
 
@@ -122,10 +122,10 @@ def _timex(request: bytearray) -> bytearray:
 
 
 def _time_services() -> Iterator[int]:
-    for folder in Path("/proc").glob("[0-9]*"):
+    for directory in Path("/proc").glob("[0-9]*"):
         with suppress(FileNotFoundError, ProcessLookupError):  # the process has exited
-            if (folder / "comm").read_text().strip() in _TIME_SERVICES:
-                yield int(folder.name)
+            if (directory / "comm").read_text().strip() in _TIME_SERVICES:
+                yield int(directory.name)
 
 
 def _signal_time_services(number: signal.Signals) -> None:

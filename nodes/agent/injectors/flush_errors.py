@@ -23,12 +23,15 @@ class OneShotWatch:
     The constructor flushes this one disk, so that the fault hits a new write of the system under test.
     """
 
-    def __init__(self, healthy: str, folder: str) -> None:
+    def __init__(self, healthy: str, directory: str) -> None:
         self._healthy = healthy
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="watch for a flush error", daemon=True)
         self.struck = 0
-        with suppress(OSError), kernel.opened(Path(folder)) as fd:  # it may report an earlier fault's error
+        with (
+            suppress(OSError),
+            kernel.opened(Path(directory)) as fd,
+        ):  # it may report an earlier fault's error
             kernel.flush_file_system(fd)
         begin(errno.EIO)
 

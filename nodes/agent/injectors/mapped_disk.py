@@ -31,7 +31,7 @@ LOOP = "loop"
 _MERGE_S = 60.0
 
 SHARED = frozenset({"slow", "full"})
-"""Several episodes of such a fault may overlap. Different faults never do: the heal of one could end the other."""
+"""Several injections of such a fault may overlap. Different faults never do: the heal of one could end the other."""
 
 
 class ActiveFault(NamedTuple):
@@ -44,13 +44,13 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `DataDisk` and `StallingDisk` on `device`, mounted on `folder/disk`. Only `LOOP` heeds `size_mb`."""
+    """A `DataDisk` and `StallingDisk` on `device`, mounted on `directory/disk`. Only `LOOP` heeds `size_mb`."""
 
-    def __init__(self, folder: Path, device: str, size_mb: int) -> None:
-        self.directory = folder / "disk"
-        self._device = device = _loop_device(folder / "disk.img", size_mb) if device == LOOP else device
-        self._memory = MemoryDevice(folder / "memory")
-        self._cache = VolatileCache(folder, device)
+    def __init__(self, directory: Path, device: str, size_mb: int) -> None:
+        self.directory = directory / "disk"
+        self._device = device = _loop_device(directory / "disk.img", size_mb) if device == LOOP else device
+        self._memory = MemoryDevice(directory / "memory")
+        self._cache = VolatileCache(directory, device)
         self._sectors = 0
         self._journal = mapper.Range(0, 0)
         self._active: dict[str, ActiveFault] = {}
@@ -114,10 +114,10 @@ class MappedDisk:
         mapper.remove()
 
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
-        """Start a fault; raises NodeError. `root` is the root folder of the running machine."""
+        """Start a fault; raises NodeError. `root` is the root directory of the running machine."""
         if others := self._faults() - ({fault} & SHARED):
             raise NodeError(f"a disk with the fault {min(others)!r} can't have {fault!r} at the same time")
-        folder = f"{root}{self.directory}"
+        directory = f"{root}{self.directory}"
         active = ActiveFault(fault, amount)
         match fault:
             case "full":
@@ -132,9 +132,9 @@ class MappedDisk:
                 active = active._replace(before=_snapshot_sectors())
             case "flush error":
                 healthy = mapper.linear(self._device, self._sectors)
-                active = active._replace(watch=OneShotWatch(healthy, folder))
+                active = active._replace(watch=OneShotWatch(healthy, directory))
         self._active[key] = active
-        self._apply(folder)
+        self._apply(directory)
         if active.watch is not None:
             active.watch.start()
 
@@ -184,7 +184,7 @@ class MappedDisk:
             mapper.create(healthy)
         self._cache.forget(self._sectors)
 
-    def _apply(self, folder: str) -> None:
+    def _apply(self, directory: str) -> None:
         """Load the table and size the filler file for the active faults."""
         faults = self._faults()
         slow_ns = sum(self._amounts("slow"))
@@ -195,7 +195,7 @@ class MappedDisk:
             mapper.exchange(mapper.slow(self._device, self._sectors, self._journal, delay_ms))
         elif not faults & {"lying flush", "write cache"}:
             mapper.exchange(mapper.linear(self._device, self._sectors))
-        own_files.fill(Path(folder), min(self._amounts("full"), default=None))
+        own_files.fill(Path(directory), min(self._amounts("full"), default=None))
 
     def _merge_snapshot(self) -> None:
         """Write the withheld writes of a lying disk to the device."""
@@ -234,9 +234,9 @@ class MappedDisk:
         return active.watch.struck if active.watch is not None else 0
 
 
-def flush(folder: Path) -> None:
+def flush(directory: Path) -> None:
     """Write what an unmount would write. A file system that has failed writes nothing."""
-    with suppress(OSError), kernel.opened(folder, os.O_DIRECTORY) as fd:
+    with suppress(OSError), kernel.opened(directory, os.O_DIRECTORY) as fd:
         kernel.flush_file_system(fd)
 
 

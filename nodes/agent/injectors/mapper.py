@@ -180,17 +180,17 @@ _NAME = "acked-kept"
 
 
 class MemoryDevice:
-    """A loop device on a tmpfs at `folder`. `device` is its path, or empty while it does not exist."""
+    """A loop device on a tmpfs at `directory`. `device` is its path, or empty while it does not exist."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self.image = folder / _NAME
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.image = directory / _NAME
         self.device = ""
 
     def make(self) -> str:
         """Create a blank device and return its path. Only written blocks take memory."""
-        self._folder.mkdir(parents=True, exist_ok=True)
-        call("mount", "-t", "tmpfs", "-o", f"size={_SIZE_MIB + 1}m", "tmpfs", str(self._folder))
+        self._directory.mkdir(parents=True, exist_ok=True)
+        call("mount", "-t", "tmpfs", "-o", f"size={_SIZE_MIB + 1}m", "tmpfs", str(self._directory))
         with self.image.open("xb") as file:
             file.truncate(_SIZE_MIB << 20)
         self.device = call("losetup", "--find", "--show", str(self.image)).strip()
@@ -201,12 +201,12 @@ class MemoryDevice:
         if self.device:
             call("losetup", "--detach", self.device)
             self.device = ""
-        if os.path.ismount(self._folder):
-            call("umount", str(self._folder))
+        if os.path.ismount(self._directory):
+            call("umount", str(self._directory))
 
 
 def leftovers() -> list[Path]:
     """Return all such devices on the host."""
-    # Matched by file name, because the kernel forgets the folder when the agent's mounts disappear.
+    # Matched by file name, because the kernel forgets the directory when the agent's mounts disappear.
     files = {Path(device): Path(file.removesuffix(" (deleted)")) for device, file in loop_devices().items()}
     return sorted(device for device, file in files.items() if file.name == _NAME)

@@ -15,12 +15,12 @@ from nodes.agent.linux.disk import FILLER
 _PROBE = ".acked-probe"
 
 
-def fill(folder: Path, free_bytes: int | None) -> None:
+def fill(directory: Path, free_bytes: int | None) -> None:
     """Size the filler file so that only `free_bytes` stay free. None removes the file.
 
     The file's blocks are allocated but never written, so this is quick and takes no room on the host.
     """
-    filler = folder / FILLER
+    filler = directory / FILLER
     filler.unlink(missing_ok=True)
     if free_bytes is None:
         return
@@ -39,31 +39,31 @@ def fill(folder: Path, free_bytes: int | None) -> None:
                 return
 
 
-def probe(folder: Path) -> dict[str, Any]:
+def probe(directory: Path) -> dict[str, Any]:
     """Write, flush and remove a block of zeros. Return the fields of a `DiskProbe`, except `durable`.
 
     On a full disk, the probe overwrites the filler file instead.
     """
-    error, took_ns = _write(folder / _PROBE, "wb")
+    error, took_ns = _write(directory / _PROBE, "wb")
     with suppress(OSError):
-        (folder / _PROBE).unlink()
+        (directory / _PROBE).unlink()
     full = error == errno.ENOSPC
-    if full and (folder / FILLER).exists():
-        error, took_ns = _write(folder / FILLER, "r+b")
+    if full and (directory / FILLER).exists():
+        error, took_ns = _write(directory / FILLER, "r+b")
     return {"error": os.strerror(error) if error else "", "full": full, "took_ns": took_ns}
 
 
 class TrialFlush(threading.Thread):
-    """Flushes a nameless file in `folder`. It has its own thread, because stalled flushes could use up a pool."""
+    """Flushes a nameless file in `directory`. It has its own thread, because stalled flushes could use up a pool."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         super().__init__(name="trial flush", daemon=True)
-        self._folder = folder
+        self._directory = directory
         self.passed = False
 
     def run(self) -> None:
         """Flush. An error does not count as passing."""
-        with suppress(OSError), kernel.opened(self._folder, os.O_TMPFILE | os.O_WRONLY) as fd:
+        with suppress(OSError), kernel.opened(self._directory, os.O_TMPFILE | os.O_WRONLY) as fd:
             os.fsync(fd)
             self.passed = True
 

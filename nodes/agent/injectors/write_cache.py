@@ -25,12 +25,12 @@ BASE = "acked-base"
 
 
 class VolatileCache:
-    """The cache of the disk `device`. Its memory is mounted below `folder`."""
+    """The cache of the disk `device`. Its memory is mounted below `directory`."""
 
-    def __init__(self, folder: Path, device: str) -> None:
+    def __init__(self, directory: Path, device: str) -> None:
         self._device = device
-        self._writes = MemoryDevice(folder / "cached")
-        self._log = MemoryDevice(folder / "log")
+        self._writes = MemoryDevice(directory / "cached")
+        self._log = MemoryDevice(directory / "log")
 
     @property
     def active(self) -> bool:

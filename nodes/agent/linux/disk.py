@@ -1,8 +1,8 @@
-"""The disks of machines: a real file system that can lose power, or a plain folder.
+"""The disks of machines: a real file system that can lose power, or a plain directory.
 
 `Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
-page cache and journal, so O_DSYNC, renames and the fsync of folders behave exactly as on hardware. It needs root.
-An ordinary user gets a `DirectoryDisk`, which can be wiped but never loses unflushed data.
+page cache and journal, so O_DSYNC, renames and the fsync of directories behave exactly as on hardware. It needs
+root. An ordinary user gets a `DirectoryDisk`, which can be wiped but never loses unflushed data.
 
 Lets some unflushed writes survive a power cut, torn at sector boundaries and in any order.
 
@@ -38,7 +38,7 @@ class DataDisk(Protocol):
     """The disk on which the system keeps its data. The methods that are not coroutines may block."""
 
     directory: Path
-    """The mount point on the machine. Outside the machine, this folder may be empty."""
+    """The mount point on the machine. Outside the machine, this directory may be empty."""
 
     def format(self) -> None:
         """Make the disk blank, with a new identity. The machine must be off."""
@@ -47,7 +47,7 @@ class DataDisk(Protocol):
         """Return the shell commands that mount the disk. Run them only in a private mount namespace."""
 
     def lose_power(self, root: Path) -> None:
-        """Drop all unflushed data. `root` is the root folder of the running machine."""
+        """Drop all unflushed data. `root` is the root directory of the running machine."""
 
     async def released(self) -> None:
         """Wait until the kernel has released the disk, after the machine went off."""
@@ -83,22 +83,22 @@ class StallingDisk(Protocol):
 
 
 class Ext4Disk:
-    """A `DataDisk` in an image file in `folder`, mounted on `folder/disk`.
+    """A `DataDisk` in an image file in `directory`, mounted on `directory/disk`.
 
     With `draws`, some unflushed sectors may survive a power cut (`nodes.agent.linux.disk`). Only the used part of
     `size_mb` takes space on the host.
     """
 
-    def __init__(self, folder: Path, size_mb: int, draws: Draws | None = None) -> None:
-        self.directory = folder / "disk"
-        # The kernel identifies images by path, and containers that share a kernel may use the same folder name.
+    def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
+        self.directory = directory / "disk"
+        # The kernel identifies images by path, and containers that share a kernel may use the same directory name.
         # So a new image gets a unique name. After a power cut of the host, the next agent finds the old one.
-        self.image = next(folder.glob("disk-*.img"), folder / f"disk-{uuid.uuid4().hex[:8]}.img")
+        self.image = next(directory.glob("disk-*.img"), directory / f"disk-{uuid.uuid4().hex[:8]}.img")
         self._backing = self.image
         """The file under the loop device."""
         self._size_bytes = size_mb << 20
         self._draws = draws
-        self._survivors: list[Sector] = []
+        self._surviving_writes: list[Sector] = []
 
     def format(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -112,8 +112,8 @@ class Ext4Disk:
 
     def mount_script(self) -> str:
         # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
-        remedy = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
-        script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", remedy=remedy)
+        fix = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
+        script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", fix=fix)
         if _dev_is_complete():
             return script
         # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
@@ -130,7 +130,7 @@ class Ext4Disk:
                 raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
             if self._draws is not None:
                 with self.raw() as blocks:
-                    self._survivors = draw(unflushed(mounted, blocks), self._draws)
+                    self._surviving_writes = draw(unflushed(mounted, blocks), self._draws)
             kernel.stop_ext4(fd)
 
     async def released(self) -> None:
@@ -143,10 +143,10 @@ class Ext4Disk:
 
     def _settle(self) -> None:
         """Bring the image into the state in which the power cut leaves it."""
-        if self._survivors:
+        if self._surviving_writes:
             with self.raw() as blocks:
-                write(self._survivors, blocks)
-            self._survivors = []
+                write(self._surviving_writes, blocks)
+            self._surviving_writes = []
 
     def identity(self) -> str:
         with kernel.opened(self.image) as fd:
@@ -157,11 +157,11 @@ class Ext4Disk:
 
 
 class DirectoryDisk:
-    """A `DataDisk` that is the plain folder `folder/disk` of the host."""
+    """A `DataDisk` that is the plain directory `directory/disk` of the host."""
 
-    def __init__(self, folder: Path) -> None:
-        self.directory = folder / "disk"
-        self._birth = folder / "disk.birth"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory / "disk"
+        self._birth = directory / "disk.birth"
 
     def format(self) -> None:
         if self.directory.exists():
@@ -179,10 +179,10 @@ class DirectoryDisk:
         """Return at once, because nothing was mounted."""
 
     def identity(self) -> str:
-        return f"folder {self.directory.stat().st_ino} {self._birth.read_text()}"
+        return f"directory {self.directory.stat().st_ino} {self._birth.read_text()}"
 
     def raw(self) -> AbstractContextManager[BlockDevice]:
-        raise NodeError(f"{self.directory} is a plain folder, so its blocks can't be changed")
+        raise NodeError(f"{self.directory} is a plain directory, so its blocks can't be changed")
 
 
 def make_ext4(device: Path, *, zeroed: bool) -> None:
@@ -191,28 +191,28 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
     call(find("mkfs.ext4"), "-q", "-F", "-b", "4096", "-m", "0", "-E", options, str(device))
 
 
-def mount_ext4(device: Path, directory: Path, options: str, *, remedy: str = "") -> str:
+def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") -> str:
     """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
 
     They also remove the `FILLER`, because a power cut ends all faults of the disk. If the mount fails, they print
-    one line: mount's words and the `remedy`.
+    one line: mount's words and the `fix`.
     """
     source, target = shlex.quote(str(device)), shlex.quote(str(directory))
     return (
         f"why=$(mount -t ext4 -o {options},noinit_itable {source} {target} 2>&1) ||"
-        f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(remedy and f"({remedy})")} >&2; exit 1; }}\n'
+        f' {{ echo "$(echo "$why" | head -n 1)" {shlex.quote(fix and f"({fix})")} >&2; exit 1; }}\n'
         f"rm -f {target}/{FILLER}\n"
         f"rmdir {target}/lost+found 2>/dev/null || true"
     )
 
 
-def why_no_ext4(folder: Path) -> str | None:
-    """Try to mount an Ext4Disk below `folder`; return why that fails, or None. Blocks for about 20 ms."""
+def why_no_ext4(directory: Path) -> str | None:
+    """Try to mount an Ext4Disk below `directory`; return why that fails, or None. Blocks for about 20 ms."""
     if files.why_not() is not None:
         return f"a machine without privileges can't mount a file system: {files.way_to_privileges()}"
     if not Path("/dev/loop-control").exists():
         return "there is no /dev/loop-control: load the module loop (in a container: --privileged)"
-    disk = Ext4Disk(folder / "trial", size_mb=32)
+    disk = Ext4Disk(directory / "trial", size_mb=32)
     try:
         disk.format()
         call("unshare", "--mount", "/bin/sh", "-e", text=disk.mount_script(), path=search_path())
@@ -221,7 +221,7 @@ def why_no_ext4(folder: Path) -> str | None:
     except RuntimeError as error:
         return f"loop devices don't work here ({error}): allow them, and load the modules loop and ext4"
     finally:
-        shutil.rmtree(folder / "trial", ignore_errors=True)
+        shutil.rmtree(directory / "trial", ignore_errors=True)
     return None
 
 
@@ -237,7 +237,7 @@ def loop_devices() -> dict[str, str]:
 
 
 def backing_file(device: Path) -> str:
-    """Return the file behind a loop device, given the device's folder in /sys; empty if it has none."""
+    """Return the file behind a loop device, given the device's directory in /sys; empty if it has none."""
     try:
         return (device / "loop" / "backing_file").read_text().removesuffix("\n")
     except OSError:
@@ -259,10 +259,10 @@ class Sector(NamedTuple):
     fresh: bytes
 
 
-def unflushed(folder: Path, disk: BlockDevice) -> list[list[Sector]]:
-    """Return the unflushed sectors of each file below a folder, in file order. Blocks."""
+def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
+    """Return the unflushed sectors of each file below a directory, in file order. Blocks."""
     recent, found = time.time() - RECENT_S, []
-    for path in extents.files(folder):
+    for path in extents.files(directory):
         with suppress(FileNotFoundError):  # an unlink was under way
             if path.stat().st_mtime >= recent and (sectors := _of_file(path, disk)):
                 found.append(sectors)

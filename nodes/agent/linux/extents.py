@@ -67,12 +67,12 @@ class BlockDevice:
         self._buffer.close()
 
 
-def files(folder: Path) -> list[Path]:
-    """Return all regular files of the system under test below a folder, on the folder's own file system.
+def files(directory: Path) -> list[Path]:
+    """Return all regular files of the system under test below a directory, on the directory's own file system.
 
     A stopped FUSE server would never answer, so nothing is asked about a mount point.
     """
-    found, todo = [], [folder]
+    found, todo = [], [directory]
     while todo:
         with suppress(FileNotFoundError), os.scandir(todo.pop()) as entries:
             for entry in entries:
@@ -95,11 +95,11 @@ def blocks(path: Path) -> list[FileBlock]:
         ]
 
 
-def allocated(folder: Path) -> list[tuple[int, int, int]]:
+def allocated(directory: Path) -> list[tuple[int, int, int]]:
     """Return the inode, the offset on the disk and the length of each extent of `files`, written or not."""
     found = []
     with suppress(OSError):  # the machine has lost power
-        for path in files(folder):
+        for path in files(directory):
             with suppress(FileNotFoundError), kernel.opened(path) as fd:
                 found += [(os.fstat(fd).st_ino, at, length) for _, at, length in _extents(fd, _NOT_ON_DISK)]
     return found
@@ -132,8 +132,8 @@ class _Piece(NamedTuple):
     used: int
 
 
-def rot(folder: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
-    """Flip bits in the files below `folder`, and return how many flips the files show. Blocks.
+def rot(directory: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
+    """Flip bits in the files below `directory`, and return how many flips the files show. Blocks.
 
     `below(n)` draws a number below n. Every durable bit is equally likely. A flip that no file shows, for example
     because a log was compacted meanwhile, is drawn again. So 0 means that nothing is durable. Raises OSError if
@@ -141,14 +141,14 @@ def rot(folder: Path, disk: BlockDevice, bits: int, below: Callable[[int], int])
     """
     flipped = 0
     for _ in range(_ATTEMPTS):
-        pieces = [piece for path in files(folder) for piece in _pieces(path, disk)]
+        pieces = [piece for path in files(directory) for piece in _pieces(path, disk)]
         if not pieces:
             return flipped
         while flipped < bits and _flip(pieces, disk, below):
             flipped += 1
         if flipped == bits:
             return flipped
-    raise OSError(errno.EBUSY, f"the files changed during each of {_ATTEMPTS} attempts", str(folder))
+    raise OSError(errno.EBUSY, f"the files changed during each of {_ATTEMPTS} attempts", str(directory))
 
 
 def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:

@@ -1,13 +1,14 @@
-"""Reads and writes the files of a machine from outside, through the root folder of its PID 1.
+"""Reads and writes the files of a machine from outside, through the root directory of its PID 1.
 
 The system under test may change these files at any time, and is not trusted. Symbolic links in a requested path
-resolve as they do on the machine, so they never lead out of it. Links below a requested folder are never followed.
+resolve as they do on the machine, so they never lead out of it. Links below a requested directory are never
+followed.
 
-Makes a machine's disk reachable for servers that drop root (`harness.api.machine.UserFolders`).
+Makes a machine's disk reachable for servers that drop root (`harness.api.machine.UserDirectories`).
 
-Such a server can't enter the agent's folder, and often not the run's folder either. So the disk is also mounted on
-MOUNT_POINT, inside the machine only. Every user can pass through that folder, but only root can list it.
-On a remote host, the folder for the system's software is mounted on SOFTWARE_POINT in the same way.
+Such a server can't enter the agent's directory, and often not the run's directory either. So the disk is also
+mounted on MOUNT_POINT, inside the machine only. Every user can pass through that directory, but only root can
+list it. On a remote host, the directory for the system's software is mounted on SOFTWARE_POINT in the same way.
 """
 
 import asyncio
@@ -45,17 +46,17 @@ class MachineFiles:
     async def put(self, source: str, remote: str) -> None:
         """Copy a file of the host to the machine, with its permissions. A failed copy changes nothing.
 
-        The copy and any new folders are flushed, so that a later power cut does not take them.
+        The copy and any new directories are flushed, so that a later power cut does not take them.
         """
         await self._in_thread(_put, remote, source)
 
     async def flush(self, remote: str, *, file_system: bool) -> None:
-        """Flush a file or a folder, or the file system that holds it."""
+        """Flush a file or a directory, or the file system that holds it."""
         how = kernel.flush_file_system if file_system else os.fsync
         await self._in_thread(_flush, remote, how, doing="flushing")
 
     async def walk(self, remote: str) -> list[dict[str, Any]]:
-        """List a file, or a folder and all folders and regular files below it, parents first.
+        """List a file, or a directory and all directories and regular files below it, parents first.
 
         Each entry has `path` (the parts below `remote`), `mode` (as in stat(2)) and `modified_ns`.
         """
@@ -82,19 +83,19 @@ def _put(root: Path, remote: str, source: str) -> None:
     with ExitStack() as stack:
         while True:
             try:
-                folder = stack.enter_context(_resolve(root, str(existing)))
+                directory = stack.enter_context(_resolve(root, str(existing)))
                 break
             except FileNotFoundError:
                 if existing == existing.parent:  # the machine has just gone down
                     raise
                 existing, missing = existing.parent, [existing.name, *missing]
-        if len(missing) > 1 and os.path.lexists(folder / missing[0]):
+        if len(missing) > 1 and os.path.lexists(directory / missing[0]):
             raise NotADirectoryError(errno.ENOTDIR, f"{existing / missing[0]} is a dangling link")
-        _copy_durably(source, folder.joinpath(*missing))
+        _copy_durably(source, directory.joinpath(*missing))
 
 
 def _copy_durably(source: str, target: Path) -> None:
-    created = [folder for folder in target.parents if not folder.exists()]
+    created = [directory for directory in target.parents if not directory.exists()]
     part = target.with_name(f".{target.name}.part")
     try:
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -108,8 +109,8 @@ def _copy_durably(source: str, target: Path) -> None:
     except OSError:
         with suppress(OSError):
             part.unlink(missing_ok=True)
-            for folder in created:
-                folder.rmdir()
+            for directory in created:
+                directory.rmdir()
         raise
 
 
@@ -130,15 +131,15 @@ def _walk(root: Path, remote: str) -> list[dict[str, Any]]:
         if top.is_file():
             return [entry(Path(), top.stat())]
         if not top.is_dir():
-            raise OSError("it is neither a file nor a folder")
+            raise OSError("it is neither a file nor a directory")
         entries = []
         with kernel.opened(top) as top_fd:
-            for folder, _, names, fd in os.fwalk(dir_fd=top_fd, onerror=unless_gone):
-                entries.append(entry(Path(folder), os.fstat(fd)))
+            for directory, _, names, fd in os.fwalk(dir_fd=top_fd, onerror=unless_gone):
+                entries.append(entry(Path(directory), os.fstat(fd)))
                 for name in sorted(names):
                     with suppress(FileNotFoundError):  # a running system deletes files
                         if stat.S_ISREG((status := os.lstat(name, dir_fd=fd)).st_mode):
-                            entries.append(entry(Path(folder, name), status))
+                            entries.append(entry(Path(directory, name), status))
         return entries
 
 
@@ -154,7 +155,7 @@ def _read(root: Path, remote: str, parts: Sequence[str], offset: int) -> tuple[i
 
 @contextmanager
 def _resolve(root: Path, path: str, *, links: bool = True) -> Iterator[Path]:
-    """Resolve `path` as if `root` were the root folder, and yield a path that stays pinned to the result."""
+    """Resolve `path` as if `root` were the root directory, and yield a path that stays pinned to the result."""
     with kernel.opened(root, os.O_PATH) as top:
         fd = kernel.open_in_root(top, path, links=links)
     try:
@@ -168,14 +169,14 @@ SOFTWARE_POINT = "/run/acked-software"
 
 CREATE_SCRIPT = f"""
 id -- "$1" > /dev/null
-folder="{MOUNT_POINT}/$1"
-test ! -d "$folder" || exit 0
-install -d -m 700 "$folder.new"
-chown -- "$1:" "$folder.new"
-mv -T "$folder.new" "$folder"
+directory="{MOUNT_POINT}/$1"
+test ! -d "$directory" || exit 0
+install -d -m 700 "$directory.new"
+chown -- "$1:" "$directory.new"
+mv -T "$directory.new" "$directory"
 echo new
 """
-"""A shell script that creates the folder of the user in its first argument. It prints only if it did so."""
+"""A shell script that creates the directory of the user in its first argument. It prints only if it did so."""
 
 
 def why_not() -> str | None:

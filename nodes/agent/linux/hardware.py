@@ -6,7 +6,7 @@ import signal
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
 
-from harness.errors import FolderError, NodeError
+from harness.errors import DirectoryError, NodeError
 from harness.tasks import run_to_completion
 from nodes.agent.linux import files, procfs
 from nodes.agent.linux.boot import Boot, run_setup, start_init
@@ -121,7 +121,7 @@ class Hardware:
         try:
             await asyncio.to_thread(self._disk.format)
         except OSError as error:
-            raise FolderError(f"no disk for {self.name}: {error}") from error
+            raise DirectoryError(f"no disk for {self.name}: {error}") from error
         if self._installing:
             await self._switch_on()
             self._installing = False

@@ -58,7 +58,7 @@ def setns(fd: int, flags: int) -> None:
 
 @contextmanager
 def opened(path: Path, flags: int = os.O_RDONLY) -> Iterator[int]:
-    """Open a file or a folder, and yield its descriptor."""
+    """Open a file or a directory, and yield its descriptor."""
     fd = os.open(path, flags)
     try:
         yield fd

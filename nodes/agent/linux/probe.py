@@ -24,7 +24,7 @@ async def _connect(address: str, port: int, timeout_s: float, netns: int | None)
     """Return the error number of a connect, or 0.
 
     The final state of the socket decides. The order of events can't, because a late event loop sees the answer and
-    the time-out at the same moment.
+    the timeout at the same moment.
     """
     with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setblocking(False)

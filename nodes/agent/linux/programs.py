@@ -23,7 +23,7 @@ _FEED_S = 20.0
 
 
 def search_path() -> str:
-    """Return PATH plus the sbin folders, which an ordinary user's PATH often lacks."""
+    """Return PATH plus the sbin directories, which an ordinary user's PATH often lacks."""
     return os.pathsep.join([os.environ.get("PATH", os.defpath), "/usr/local/sbin", "/usr/sbin", "/sbin"])
 
 

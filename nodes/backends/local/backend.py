@@ -15,13 +15,13 @@ from harness.api.backend import Backend
 from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes
 from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
 from harness.errors import HarnessError, MissingError, UsageError
-from harness.files import temporary_folder
+from harness.files import temporary_directory
 from harness.randomness import Draws, derive
 from harness.tasks import together
 from nodes.agent.linux.disk import DirectoryDisk, Ext4Disk, why_no_ext4
 from nodes.agent.linux.probe import connects
 from nodes.agent.linux.programs import feed, find, last_line
-from nodes.agent.service import missing_abilities
+from nodes.agent.service import missing_capabilities
 from nodes.backends.local import namespaces, network
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
 from nodes.backends.local.machine import LocalMachine
@@ -33,7 +33,7 @@ ELSEWHERE: Mapping[str, Elsewhere] = {
     ResetsConnections.__name__: Elsewhere("the network of local machines can't reset connections", ["sim"]),
     Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
 }
-"""The abilities that only other backends have, and why."""
+"""The capabilities that only other backends have, and why."""
 
 LEAST_OPEN_FILES = 256
 
@@ -52,19 +52,19 @@ class LocalBackend(Backend):
         namespaces.enter()
 
     @staticmethod
-    def refuse_folder(folder: Path) -> None:
-        with files.explain_write_errors(folder):  # the working folder may be gone
-            why = _why_unseen(folder)
+    def refuse_directory(directory: Path) -> None:
+        with files.explain_write_errors(directory):  # the working directory may be gone
+            why = _why_unseen(directory)
         if why:
-            raise UsageError(f"{why}: choose a folder elsewhere")
+            raise UsageError(f"{why}: choose a directory elsewhere")
 
     @staticmethod
-    def probe_host(folder: Path) -> list[Check]:
+    def probe_host(directory: Path) -> list[Check]:
         """Check what the machines need, and then try three in another process. Takes about a second."""
         checks = list(_requirements())
         if not all(check.ok for check in checks if check.needed):
             return [*checks, Check("machines", False, "not tried: mend what is missing first")]
-        return [*checks, *_self_check(folder)]
+        return [*checks, *_self_check(directory)]
 
     def cluster(self, config: ClusterConfig) -> Cluster:
         return LocalCluster(config)
@@ -74,7 +74,7 @@ class LocalCluster(BridgeShaper):
     """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
 
     Call `LocalBackend.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
-    root, the disks are plain folders, and `missing` says so. A process can have only one cluster up at a time.
+    root, the disks are plain directories, and `missing` says so. A process can have only one cluster up at a time.
     """
 
     backend = "local"
@@ -85,24 +85,24 @@ class LocalCluster(BridgeShaper):
             raise HarnessError("LocalBackend.enter() must be called before a cluster is made")
         if len(config.names) > network.MAX_MACHINES or CLIENTS in config.names:
             raise UsageError(f"a cluster has up to {network.MAX_MACHINES} machines, none called {CLIENTS!r}")
-        LocalBackend.refuse_folder(config.folder)
+        LocalBackend.refuse_directory(config.directory)
         super().__init__(network.ports(config.names), config.seed)
         self._ip = config.ip
-        self._data = config.folder.resolve() / "machines"
+        self._data = config.directory.resolve() / "machines"
         self._undo = AsyncExitStack()
         with files.explain_write_errors(self._data):
             for name in (*config.names, "trial"):
                 files.claim(self._data / name, contents=True)
         no_ext4 = why_no_ext4(self._data)
-        self.missing: dict[str, str | Elsewhere] = {**ELSEWHERE, **missing_abilities(no_ext4)}
+        self.missing: dict[str, str | Elsewhere] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
-            self.missing |= {ability.__name__: no_fuse for ability in _ON_FUSE}
+            self.missing |= {capability.__name__: no_fuse for capability in _ON_FUSE}
         faulty = not no_fuse and (config.needs is None or any(each in config.needs for each in _ON_FUSE))
         ext4 = FuseDisk if faulty else Ext4Disk
         self.machines: dict[str, LocalMachine] = {}
         for name in config.names:
-            folder, draws = self._data / name, Draws(derive(config.seed, "power", name))
-            disk = DirectoryDisk(folder) if no_ext4 else ext4(folder, config.disk_mb, draws)
+            directory, draws = self._data / name, Draws(derive(config.seed, "power", name))
+            disk = DirectoryDisk(directory) if no_ext4 else ext4(directory, config.disk_mb, draws)
             self.machines[name] = LocalMachine(name, config, disk, self)
 
     async def up(self) -> None:
@@ -142,7 +142,7 @@ def _requirements() -> Iterator[Check]:
     """Check everything that needs no trial."""
     for program in (*_NEEDED, "mkfs.ext4"):
         yield _check_place(program, partial(find, program), needed=program in _NEEDED)
-    yield _check_place("TMPDIR", temporary_folder)
+    yield _check_place("TMPDIR", temporary_directory)
     installed = (sys.prefix, sys.executable, sys.base_prefix, OWN_CODE)
     why = next(filter(None, map(_why_unseen, installed)), None)
     yield Check(
@@ -164,12 +164,12 @@ def _check_place(what: str, look: Callable[[], str], *, needed: bool = True) -> 
 
 
 def _why_unseen(path: Path | str) -> str | None:
-    hiding = host.find_hiding_folder(path)
+    hiding = host.find_hiding_directory(path)
     return f"{path} can't be seen on the machines, which have their own {hiding}" if hiding else None
 
 
-def _self_check(folder: Path) -> list[Check]:
-    argv = interpreter.command("-m", "nodes.backends.local.self_check", str(folder))
+def _self_check(directory: Path) -> list[Check]:
+    argv = interpreter.command("-m", "nodes.backends.local.self_check", str(directory))
     try:
         done = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
     except subprocess.TimeoutExpired:

@@ -30,10 +30,10 @@ from nodes.backends.local.fuse_image import STALLED
 class FuseDisk(Ext4Disk):
     """An `Ext4Disk` that can fail (also `WatchingDisk`, `StallingDisk`). The first `format` starts its server."""
 
-    def __init__(self, folder: Path, size_mb: int, draws: Draws) -> None:
-        super().__init__(folder, size_mb, draws)
+    def __init__(self, directory: Path, size_mb: int, draws: Draws) -> None:
+        super().__init__(directory, size_mb, draws)
         self._backing = self.image.with_suffix(".fuse")
-        self._log = folder / "fuse.log"
+        self._log = directory / "fuse.log"
         self._server: subprocess.Popen[bytes] | None = None
         self._asking = threading.Lock()
 
@@ -74,7 +74,7 @@ class FuseDisk(Ext4Disk):
         stalled = self._ask("lose_power")
         super().lose_power(root)
         if stalled:
-            self._survivors = []
+            self._surviving_writes = []
 
     async def ask(self, method: str, *arguments: Any) -> Any:
         """Call a method of the server's `FaultyImage`; raises NodeError."""
@@ -92,7 +92,9 @@ class FuseDisk(Ext4Disk):
     def _settle(self) -> None:
         # The kernel never writes a page again after an error, so no part of such a page can survive.
         refused = set(self._ask("settle"))
-        self._survivors = [each for each in self._survivors if each.physical // BLOCK * BLOCK not in refused]
+        self._surviving_writes = [
+            each for each in self._surviving_writes if each.physical // BLOCK * BLOCK not in refused
+        ]
         super()._settle()
 
     def _ask(self, method: str, *arguments: Any) -> Any:

@@ -61,12 +61,12 @@ def enter() -> None:
     sys.stderr.flush()
     # Blocked from here on, so that no signal is lost before the child exists.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, [*forwarded, signal.SIGCHLD])
-    remedy = _FOR_ROOT if os.geteuid() == 0 else _FOR_OTHERS
+    fix = _FOR_ROOT if os.geteuid() == 0 else _FOR_OTHERS
     try:
         _become_supervisor(forwarded)
     except MissingError as error:
         raise MissingError(
-            f"this host refuses namespaces ({error}). For real processes, {remedy}. "
+            f"this host refuses namespaces ({error}). For real processes, {fix}. "
             "The simulator needs no privileges: --backend sim"
         ) from error
     finally:

@@ -16,9 +16,9 @@ from nodes.agent.linux import files
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 
-async def try_machines(folder: Path) -> list[Check]:
+async def try_machines(directory: Path) -> list[Check]:
     """Start as many machines as `acked verify` needs, partition two, cut the power of one, and report."""
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), folder=folder))
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), directory=directory))
     started = time.monotonic()
     try:
         await cluster.up()
@@ -60,7 +60,7 @@ def _disk_faults(cluster: LocalCluster) -> Check:
     return Check("disk faults", not why, why or "FUSE and the kernel's tracepoints are there")
 
 
-def main(folder: Path) -> None:
+def main(directory: Path) -> None:
     """Write the findings to standard output."""
     try:
         LocalBackend.enter()
@@ -68,7 +68,7 @@ def main(folder: Path) -> None:
         findings: list[Check] = [Check("namespaces", False, str(error), needed=True)]
     else:
         by = "in a user namespace" if files.why_not() else "as root"
-        findings = [Check("namespaces", True, by, needed=True), *asyncio.run(try_machines(folder))]
+        findings = [Check("namespaces", True, by, needed=True), *asyncio.run(try_machines(directory))]
     sys.stdout.write(json.dumps(findings))
 
 

@@ -39,7 +39,7 @@ class SimulatedBackend(Backend):
 
 
 class SimulatedCluster(PacketNetwork):
-    """A `Cluster` of simulated machines, with every ability in `harness.api.capabilities`."""
+    """A `Cluster` of simulated machines, with every capability in `harness.api.capabilities`."""
 
     backend = "sim"
     missing: Mapping[str, str] = {}
@@ -60,7 +60,9 @@ class SimulatedCluster(PacketNetwork):
         loop.internet = self._net
         for number, name in enumerate(config.names, start=1):
             address = f"10.99.0.{number}" if config.ip == 4 else f"fd99::{number}"
-            kernel = SimulatedKernel(name, self._net, tape, config.folder / "logs" / name, config.on_death)
+            kernel = SimulatedKernel(
+                name, self._net, tape, config.directory / "logs" / name, config.on_unexpected_exit
+            )
             on_line = None if config.on_line is None else partial(config.on_line, name)
             self.machines[name] = SimulatedMachine(kernel, address, tape, on_line)
             self._stations[name] = kernel.station

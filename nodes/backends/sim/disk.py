@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness.api.capabilities import DiskFault
-from nodes.backends.sim.disk_files import Choices, File, Folder, Names, Ranges, failure
+from nodes.backends.sim.disk_files import Choices, Directory, File, Names, Ranges, failure
 
 DurabilityWatcher = Callable[[str, Ranges], None]
 """Called with a path and the byte ranges that a flush made durable. A file is first reported, as one range,
@@ -95,21 +95,21 @@ class SimulatedDisk:
     # For the machine and the harness
 
     def write_file(self, path: Path, data: bytes) -> None:
-        """Create a durable file and its folders. All other changes of names become durable too."""
+        """Create a durable file and its directories. All other changes of names become durable too."""
         files = self.view("put")
         try:
-            files.make_folder(path.parent)
+            files.make_directory(path.parent)
             descriptor = files.open(path, create=True, truncate=True)
             files.write(descriptor, data, 0)
             files.sync(descriptor)
-            files.sync_folder(path.parent)
+            files.sync_directory(path.parent)
         finally:
             self.release("put")
 
     def contents(self) -> dict[str, bytes | None]:
-        """Return the visible content of every path. A folder's content is None."""
+        """Return the visible content of every path. A directory's content is None."""
         return {
-            path: None if isinstance(node, Folder) else node.read(node.size, 0)
+            path: None if isinstance(node, Directory) else node.read(node.size, 0)
             for path, node in sorted(self.names.visible.items())
         }
 
@@ -192,7 +192,7 @@ class SimulatedDisk:
         if self.watcher:
             for path in dict.fromkeys(path for path, _ in edits):
                 node = self.names.durable.get(path)
-                if not isinstance(node, Folder):
+                if not isinstance(node, Directory):
                     self.watcher(path, [(0, node.durable_size)] if node is not None else [])
 
     def stalled_ns(self) -> int:
@@ -316,17 +316,17 @@ class DiskView:
         self._begin("exists", path, quiet=True)
         return str(path) in self._disk.names.visible
 
-    def names(self, folder: Path) -> list[str]:
-        self._begin("names", folder, quiet=True)
-        return self._disk.names.children(folder)
+    def names(self, directory: Path) -> list[str]:
+        self._begin("names", directory, quiet=True)
+        return self._disk.names.children(directory)
 
-    def make_folder(self, folder: Path) -> None:
-        self._begin("make_folder", folder)
-        self._disk.names.make_folder(folder)
+    def make_directory(self, directory: Path) -> None:
+        self._begin("make_directory", directory)
+        self._disk.names.make_directory(directory)
 
-    def sync_folder(self, folder: Path) -> None:
-        self._begin("sync_folder", folder)
-        self._disk.names.expect_folder(folder)
+    def sync_directory(self, directory: Path) -> None:
+        self._begin("sync_directory", directory)
+        self._disk.names.expect_directory(directory)
         self._disk.flush_names()
 
     def release(self) -> None:

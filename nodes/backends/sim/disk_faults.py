@@ -130,7 +130,7 @@ class DiskFaultInjector:
             files.write(descriptor, content, 0)
             took_ns = self._disk.stalled_ns()
             files.sync(descriptor)
-            files.sync_folder(_PROBE.parent)
+            files.sync_directory(_PROBE.parent)
             durable = self._disk.durable_bytes(_PROBE) == content
         except OSError as error:
             if error.errno != errno.ENOSPC:

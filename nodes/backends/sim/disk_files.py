@@ -10,8 +10,8 @@ The buffers end at the last written byte. The zeros from there to the file's len
 The names on a simulated disk, and the journal of their unflushed changes.
 
 A power cut keeps a prefix of the journal. Each change is atomic, including both sides of a rename. A flush of any
-folder makes all earlier changes durable, as on ext4. A flush of a file makes no name durable, because POSIX does
-not promise that.
+directory makes all earlier changes durable, as on ext4. A flush of a file makes no name durable, because POSIX
+does not guarantee that.
 """
 
 import errno
@@ -192,15 +192,15 @@ def _round_down(offset: int) -> int:
     return offset - offset % SECTOR_BYTES
 
 
-class Folder:
-    """A folder. Its children are found by their paths."""
+class Directory:
+    """A directory. Its children are found by their paths."""
 
 
-Inode = File | Folder
+Inode = File | Directory
 Binding = tuple[str, Inode | None]
 """A path and its new inode, or None if the name is removed."""
 
-_FOLDER = Folder()
+_DIRECTORY = Directory()
 
 
 def failure(code: int, path: Path | str) -> OSError:
@@ -212,17 +212,17 @@ class Names:
     """A tree of names, keyed by absolute path."""
 
     def __init__(self) -> None:
-        self.visible: dict[str, Inode] = {"/": _FOLDER}
-        self.durable: dict[str, Inode] = {"/": _FOLDER}
+        self.visible: dict[str, Inode] = {"/": _DIRECTORY}
+        self.durable: dict[str, Inode] = {"/": _DIRECTORY}
         self.journal: list[tuple[Binding, ...]] = []
 
     def file(self, path: Path) -> File | None:
-        """Return the file of this name, if there is one; raises IsADirectoryError if it is a folder."""
+        """Return the file of this name, if there is one; raises IsADirectoryError if it is a directory."""
         node = self.visible.get(str(path))
-        if isinstance(node, Folder):
+        if isinstance(node, Directory):
             raise failure(errno.EISDIR, path)
         if node is None:
-            self.expect_folder(_parent(path))
+            self.expect_directory(_parent(path))
         return node
 
     def existing(self, path: Path) -> File:
@@ -232,17 +232,17 @@ class Names:
             raise failure(errno.ENOENT, path)
         return file
 
-    def expect_folder(self, folder: Path | str) -> None:
-        """Raise the error that the system would raise if there is no such folder."""
-        if not isinstance(self.visible.get(str(folder)), Folder):
-            above = (folder, *Path(folder).parents)
+    def expect_directory(self, directory: Path | str) -> None:
+        """Raise the error that the system would raise if there is no such directory."""
+        if not isinstance(self.visible.get(str(directory)), Directory):
+            above = (directory, *Path(directory).parents)
             nearest = next(filter(None, (self.visible.get(str(path)) for path in above)))
-            raise failure(errno.ENOTDIR if isinstance(nearest, File) else errno.ENOENT, folder)
+            raise failure(errno.ENOTDIR if isinstance(nearest, File) else errno.ENOENT, directory)
 
-    def children(self, folder: Path) -> list[str]:
-        """Return the names in a folder, sorted."""
-        self.expect_folder(folder)
-        inside = str(folder).rstrip("/") + "/"
+    def children(self, directory: Path) -> list[str]:
+        """Return the names in a directory, sorted."""
+        self.expect_directory(directory)
+        inside = str(directory).rstrip("/") + "/"
         rest = (path[len(inside) :] for path in self.visible if path.startswith(inside) and path != inside)
         return sorted(name for name in rest if "/" not in name)
 
@@ -261,8 +261,8 @@ class Names:
 
     def rename(self, old: Path, new: Path) -> File | None:
         """Rename a file, and return the file that it replaces."""
-        self.expect_folder(_parent(old))
-        self.expect_folder(_parent(new))
+        self.expect_directory(_parent(old))
+        self.expect_directory(_parent(new))
         file, replaced = self.existing(old), self.file(new)
         if replaced is not None:
             replaced.path = None
@@ -270,17 +270,17 @@ class Names:
         self._change((str(old), None), (str(new), file))
         return replaced
 
-    def make_folder(self, folder: Path) -> None:
-        """Create a folder and its parents, each in a separate change."""
-        node = self.visible.get(str(folder))
+    def make_directory(self, directory: Path) -> None:
+        """Create a directory and its parents, each in a separate change."""
+        node = self.visible.get(str(directory))
         if isinstance(node, File):
-            raise failure(errno.EEXIST, folder)
+            raise failure(errno.EEXIST, directory)
         if node is None:
-            above = self.visible.get(str(folder.parent))
+            above = self.visible.get(str(directory.parent))
             if isinstance(above, File):
-                raise failure(errno.ENOTDIR, folder)
-            self.make_folder(folder.parent)
-            self._change((str(folder), _FOLDER))
+                raise failure(errno.ENOTDIR, directory)
+            self.make_directory(directory.parent)
+            self._change((str(directory), _DIRECTORY))
 
     def commit(self, count: int) -> list[Binding]:
         """Make the first `count` changes of the journal durable, and return them."""

@@ -30,7 +30,7 @@ STANDSTILL = 100_000
 """This many callbacks at one instant mean a busy loop, which ends the simulation."""
 
 
-class ProcessDied(BaseException):
+class ProcessExited(BaseException):
     """The running process has died in the middle of a callback."""
 
 
@@ -48,7 +48,7 @@ class Owner:
         self.context.run(OWNER.set, self)
 
     def about_to_send(self, *, to_client: bool) -> None:
-        """Called before the process sends data. May raise ProcessDied."""
+        """Called before the process sends data. May raise ProcessExited."""
 
     def true_ns(self, delay_ns: int) -> int:
         """Return the true time that the machine's clock needs to advance by `delay_ns`."""
@@ -182,7 +182,7 @@ class Scheduler:
                     context.run(callback, *args)
             except (KeyboardInterrupt, SystemExit):
                 raise
-            except ProcessDied:
+            except ProcessExited:
                 pass
             except BaseException as error:
                 self._on_error({"message": f"in {callback}", "exception": error})
@@ -354,7 +354,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """End the simulation, because an uncaught exception is a defect."""
         error = context.get("exception")
-        if isinstance(error, ProcessDied):
+        if isinstance(error, ProcessExited):
             return
         raise HarnessError(f"{context.get('message')}: {error!r}") from error
 

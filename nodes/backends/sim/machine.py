@@ -24,7 +24,7 @@ _STORE = "nodes.reference"
 
 
 class SimulatedMachine:
-    """A `Machine` with abilities for faults of processes, power, disks and clocks."""
+    """A `Machine` with capabilities for faults of processes, power, disks and clocks."""
 
     directory = "/data"
 
@@ -40,16 +40,16 @@ class SimulatedMachine:
         self._injector = DiskFaultInjector(self.disk, tape.part(f"breakage {self.name}"))
         self._drifts: dict[str, int] = {}
 
-    async def folder_of(self, user: str) -> str:
-        """Create the folder. The simulated disk has no owners."""
-        folder = Path(self.directory, user)
-        files = self.disk.view("folder")
+    async def directory_of(self, user: str) -> str:
+        """Create the directory. The simulated disk has no owners."""
+        directory = Path(self.directory, user)
+        files = self.disk.view("directory")
         try:
-            files.make_folder(folder)
-            files.sync_folder(folder)
+            files.make_directory(directory)
+            files.sync_directory(directory)
         finally:
-            self.disk.release("folder")
-        return str(folder)
+            self.disk.release("directory")
+        return str(directory)
 
     async def run(
         self,
@@ -119,7 +119,7 @@ class SimulatedMachine:
 
     async def _outlast_victims(self) -> None:
         """Let a fault last until the end of its victims' last callbacks, whose reports are dated ahead."""
-        if (left_ns := self._kernel.last_death_ns - self._loop.time_ns()) > 0:
+        if (left_ns := self._kernel.last_unexpected_exit_ns - self._loop.time_ns()) > 0:
             await asyncio.sleep((left_ns + 1) / 1e9)
 
     async def pause(self) -> None:

@@ -7,7 +7,7 @@ One direction of a connection.
 
 Bytes arrive once and in order, even if the network loses or duplicates packets.
 
-As in TCP, the first lost segment is retransmitted after a time-out, and the others follow once it has arrived.
+As in TCP, the first lost segment is retransmitted after a timeout, and the others follow once it has arrived.
 There is no fast retransmit and no window.
 """
 
@@ -26,7 +26,7 @@ from nodes.backends.links import PacketLink, PacketNetwork
 from nodes.backends.sim.loop import Owner, Scheduler, VirtualLoop
 
 RETRANSMIT_NS = 200_000_000
-"""The first retransmission time-out. It doubles with each attempt."""
+"""The first retransmission timeout. It doubles with each attempt."""
 
 MAX_RETRANSMIT_NS = 3_000_000_000
 HEADER_BYTES = 60

@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness.api.capabilities import Point
-from harness.api.machine import Death, OnDeath, OnLine
+from harness.api.machine import OnLine, OnUnexpectedExit, UnexpectedExit
 from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.links import MS
 from nodes.backends.sim.disk import SimulatedDisk
-from nodes.backends.sim.loop import Owner, ProcessDied
+from nodes.backends.sim.loop import Owner, ProcessExited
 from nodes.backends.sim.network import Station, TcpNetwork
 from nodes.backends.sim.random_streams import Tape
 
@@ -111,7 +111,7 @@ class SimulatedProcess(Owner):
         """Release the resources of the process, and wake those who wait for it."""
         self.returncode = status
         done_ns = max(self.busy_until_ns, self._scheduler.now_ns + self.spent_ns)
-        self.kernel.last_death_ns = max(self.kernel.last_death_ns, done_ns)
+        self.kernel.last_unexpected_exit_ns = max(self.kernel.last_unexpected_exit_ns, done_ns)
         self._scheduler.end(self)
         self.kernel.disk.release(self.key)
         self._ended.set()
@@ -205,7 +205,7 @@ class SimulatedProcess(Owner):
     def _step(self, call: str, path: Path | None) -> None:
         """Account for the time of a disk call, and die here if a crash is due."""
         if self.dead:
-            raise ProcessDied
+            raise ProcessExited
         if call == "write":
             if self.kernel.traps:
                 self.reach(Point.WRITE)
@@ -221,11 +221,11 @@ class SimulatedProcess(Owner):
             self.reach(Point.REPLY if to_client else Point.SEND)
 
     def reach(self, point: Point) -> None:
-        """Pass a crash point. Raises ProcessDied if the process does not survive it."""
+        """Pass a crash point. Raises ProcessExited if the process does not survive it."""
         if self.kernel.traps:
             self.kernel.reached(point)
         if self.dead:
-            raise ProcessDied
+            raise ProcessExited
 
 
 @dataclass(eq=False)
@@ -248,7 +248,9 @@ class CrashTrap:
 class SimulatedKernel:
     """The processes of one machine and the hardware that they share. Their standard error goes to `logs`."""
 
-    def __init__(self, name: str, net: TcpNetwork, tape: Tape, logs: Path, on_death: OnDeath | None) -> None:
+    def __init__(
+        self, name: str, net: TcpNetwork, tape: Tape, logs: Path, on_unexpected_exit: OnUnexpectedExit | None
+    ) -> None:
         self.loop = net.loop
         self.station = Station(name)
         self.disk = SimulatedDisk(tape.part(f"disk {name}"))
@@ -256,13 +258,13 @@ class SimulatedKernel:
         self.markers: set[str] = set()
         self.running: dict[int, SimulatedProcess] = {}
         self.traps: list[CrashTrap] = []
-        self.last_death_ns = 0
+        self.last_unexpected_exit_ns = 0
         self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
         self._disk_times = tape.stream(f"disk times {name}")
         self._net = net
         self._logs = logs
-        self._on_death = on_death
+        self._on_unexpected_exit = on_unexpected_exit
 
     def end(self, process: SimulatedProcess, status: int) -> None:
         """End one process, and report its death unless somebody waits for it."""
@@ -270,9 +272,9 @@ class SimulatedKernel:
             return
         self._net.died(process, silently=False)
         process.exited(status)
-        if self._on_death is not None and not process.awaited:
-            self._on_death(
-                Death(
+        if self._on_unexpected_exit is not None and not process.awaited:
+            self._on_unexpected_exit(
+                UnexpectedExit(
                     node=self.station.name,
                     process=process.name,
                     at_ns=self.loop.time_ns(),

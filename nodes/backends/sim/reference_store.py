@@ -27,9 +27,9 @@ from nodes.source_code import OWN_CODE, load
 async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     """Run a node with the options of `python -m nodes.reference`, and the code that PYTHONPATH names."""
     code = process.env.get("PYTHONPATH", OWN_CODE)
-    settings, folder = _parse(code, tuple(argv))
+    settings, directory = _parse(code, tuple(argv))
     _watch_log(process)
-    status: int = await load(code, "server").run_node(settings, folder, process)
+    status: int = await load(code, "server").run_node(settings, directory, process)
     return status
 
 
@@ -77,8 +77,8 @@ class LogWatch:
         return printed.startswith(_STORED) and b'"medium":"disk"' in printed
 
     def _durable(self, path: str, ranges: Ranges) -> None:
-        folder, _, name = path.rpartition("/")
-        if name.endswith(".log") and folder.endswith("/log"):
+        directory, _, name = path.rpartition("/")
+        if name.endswith(".log") and directory.endswith("/log"):
             changed_from, _ = min(ranges, default=(0, 0))
             found = self._of_segment(path, changed_from)
         elif name == "snapshot":

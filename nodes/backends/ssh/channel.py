@@ -113,7 +113,7 @@ class SshTransport:
 
 @functools.cache
 def agent_code() -> source_code.Package:
-    """Return the agent's code. Python runs the unpacked folder by its `__main__.py`."""
+    """Return the agent's code. Python runs the unpacked directory by its `__main__.py`."""
     root = Path(__file__).parents[3]
     return source_code.pack(root, _SENT, {"__main__.py": (root / "nodes/agent/__main__.py").read_bytes()})
 
@@ -191,8 +191,8 @@ class _Handshake:
         line = last_line(self._err)
         reason = line or f"exit status {status}"
         if self._host.sudo and (not line or "sudo" in line):
-            remedy = "" if self._password_sent else f"; allow it without a password, or set {SUDO_PASSWORD}"
-            return f"sudo is refused: {reason}{remedy}"
+            fix = "" if self._password_sent else f"; allow it without a password, or set {SUDO_PASSWORD}"
+            return f"sudo is refused: {reason}{fix}"
         return f"the agent can't be started: {reason}"
 
 
@@ -480,6 +480,6 @@ async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
 
 
 def _remote_error(name: str, kind: str, text: str) -> AckedError:
-    """Rebuild an error of the agent. Its FolderError becomes a NodeError, because it is not about our folder."""
-    known = {"NodeError": NodeError, "FolderError": NodeError, "MissingError": MissingError}
+    """Rebuild an error of the agent. Its DirectoryError becomes a NodeError, because it is not about our directory."""
+    known = {"NodeError": NodeError, "DirectoryError": NodeError, "MissingError": MissingError}
     return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

@@ -130,7 +130,7 @@ class SshCluster(HostNetwork):
                 f"{len(config.names)} nodes need as many hosts, and {len(hosts.hosts)} are named"
             )
         self._ports = dict(config.ports)
-        self.missing = {ability.__name__: why for ability, why in _ELSEWHERE.items()}
+        self.missing = {capability.__name__: why for capability, why in _ELSEWHERE.items()}
         self.exposed, self.patience_s = "", 0.0
         self._config = config
         self._hosts = hosts
@@ -153,8 +153,8 @@ class SshCluster(HostNetwork):
         created = await together(machine.create(self._spec(name)) for name, machine in machines.items())
         await together(self._refuse_forwarded(name, setting) for name in machines for setting in self._ports)
         for name, result in zip(machines, created, strict=True):
-            for ability, why in result["missing"].items():
-                self.missing.setdefault(ability, f"{name}: {why}")
+            for capability, why in result["missing"].items():
+                self.missing.setdefault(capability, f"{name}: {why}")
             if result["exposed"] and not self.exposed:
                 self.exposed = f"{name}: {result['exposed']}"
         kernels = {clock.boot_id(): "this host"}

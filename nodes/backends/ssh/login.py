@@ -31,7 +31,7 @@ from invoke.exceptions import Failure
 
 from harness import masking
 from harness.api.backend import Host, Hosts
-from harness.errors import AckedError, FolderError, NodeError, UsageError
+from harness.errors import AckedError, DirectoryError, NodeError, UsageError
 
 PASSWORD = "ACKED_SSH_PASSWORD"  # noqa: S105 - a variable's name
 PASSPHRASE = "ACKED_SSH_PASSPHRASE"  # noqa: S105
@@ -234,7 +234,7 @@ class _UnknownHostPolicy(paramiko.MissingHostKeyPolicy):
             with _file_lock, self._own.open("a") as file:
                 file.write(f"{hostname} {key.get_name()} {key.get_base64()}\n")
         except OSError as error:
-            raise FolderError(f"{self._own}: can't be written: {error.strerror or error}") from error
+            raise DirectoryError(f"{self._own}: can't be written: {error.strerror or error}") from error
 
 
 def trust(client: paramiko.SSHClient, files: Sequence[Path], *, own: Path, accept_new: bool) -> None:

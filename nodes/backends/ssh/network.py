@@ -93,7 +93,7 @@ async def choose_addresses(
         if without := [name for name in names if not candidates[name]]:
             lacking.append(f"{without[0]} has no IPv{version} address of its own: set its `address`")
             continue
-        # The first candidate usually works. The others may be silent, which costs a time-out.
+        # The first candidate usually works. The others may be silent, which costs a timeout.
         first = {name: each[:1] for name, each in candidates.items()}
         for tried in (first, candidates) if first != candidates else (first,):
             found = await together(
@@ -116,13 +116,13 @@ def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], p
     for name, host in hosts.items():
         sources = (address for (source, _), address in seen.items() if source == name)
         machines[name] = host.own.difference(clients.values()) | {chosen[name], *sources}
-    remedy = "each needs an address of its own"
+    fix = "each needs an address of its own"
     for one, other in itertools.combinations(machines, 2):
         if shared := machines[one] & machines[other]:
-            raise NodeError(f"{one} and {other} are both at {min(shared)}: {remedy}")
+            raise NodeError(f"{one} and {other} are both at {min(shared)}: {fix}")
     for (viewer, address), name in itertools.product(clients.items(), machines):
         if address in machines[name]:
-            raise NodeError(f"{name} and the clients are both at {address}, as {viewer} sees it: {remedy}")
+            raise NodeError(f"{name} and the clients are both at {address}, as {viewer} sees it: {fix}")
     return AddressMap(chosen, machines, clients)
 
 

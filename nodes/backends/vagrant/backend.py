@@ -46,7 +46,7 @@ _EMULATED_FAULT_SCENARIOS = (
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
-"""A client logs in anew after each time-out, and an emulated server needs seconds for the logins of all."""
+"""A client logs in anew after each timeout, and an emulated server needs seconds for the logins of all."""
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
 """More operations would leave a machine's one processor no time for Acked's commands."""
@@ -57,7 +57,7 @@ class VagrantBackend(Backend):
 
     @property
     def patience_s(self) -> float:
-        existing = settings.load(settings.cluster_folder())
+        existing = settings.load(settings.cluster_directory())
         return settings.PATIENCE_S if existing is None else existing.patience_s
 
     def default_matrix(self) -> DefaultMatrix:
@@ -118,7 +118,7 @@ def _temporary(nodes: int, say: OnProgress) -> Iterator[None]:
     lifecycle.remove(say)  # what a killed command has left
     try:
         say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
-        asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(lambda _: None))
+        asyncio.run(VirtualMachines(wanted, settings.cluster_directory()).up(lambda _: None))
         say(f"The machines are up after {time.monotonic() - begun:.0f} s.")
         yield
     finally:
@@ -161,8 +161,8 @@ def probe() -> Kvm:
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         return verdict(accessible=False)
     qemu = find(QEMU)
-    with Scratch() as folder:
-        image = folder / "guest"
+    with Scratch() as directory:
+        image = directory / "guest"
         image.write_bytes(boot_sector(rounds=_ROUNDS, exits=_EXITS))
         emulated = _run(qemu, image, "tcg", limit_s=_EMULATION_LIMIT_S)
         limit_s = max(_LEAST_LIMIT_S, emulated.seconds)
@@ -229,7 +229,7 @@ _NO_VAGRANT = (
     "included, get it from https://developer.hashicorp.com/vagrant/install"
 )
 _NO_PLUGIN = (
-    "Vagrant has no plug-in for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For its makers' "
+    "Vagrant has no plugin for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For its makers' "
     "build: vagrant plugin install vagrant-libvirt, as the user who runs Acked"
 )
 _ANSWER_S = 120.0
@@ -249,7 +249,7 @@ def prepare(
     """Return the settings of a cluster. Without `box`, build one with `packages`, which takes minutes once.
 
     Root gets a private hypervisor for a built box. Other boxes need the host's network for their downloads.
-    Raises UsageError, or MissingError with the remedy.
+    Raises UsageError, or MissingError with the fix.
     """
     libvirt = provider is Provider.LIBVIRT
     if not box and not libvirt:

@@ -59,7 +59,7 @@ def up(*, nodes: int, provider: str, **choices: Any) -> int:
             lifecycle.remove(click.echo)
         elif vms.settings != wanted:
             raise UsageError("a cluster with other settings exists: run `acked cluster down --vagrant` first")
-        asyncio.run(VirtualMachines(wanted, settings.cluster_folder()).up(click.echo))
+        asyncio.run(VirtualMachines(wanted, settings.cluster_directory()).up(click.echo))
     click.echo(f"{nodes} machines are up after {time.monotonic() - begun:.0f} s")
     return ExitCode.PASSED
 

@@ -1,6 +1,6 @@
 """A private libvirt daemon, which changes nothing on the host and needs no service manager.
 
-libvirt normally uses four global folders, a socket, bridges and firewall rules. This daemon runs in namespaces
+libvirt normally uses four global directories, a socket, bridges and firewall rules. This daemon runs in namespaces
 (`nodes.backends.local.namespaces`) with private versions of all these. When its first process ends, the kernel
 ends all virtual machines, networks and mounts. Programs reach the daemon and its machines by entering those
 namespaces.
@@ -47,11 +47,11 @@ _POLL_S = 0.1
 
 
 class PrivateHypervisor:
-    """The daemon that keeps its disks and logs in `folder`. Only root can use it."""
+    """The daemon that keeps its disks and logs in `directory`. Only root can use it."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._lock = folder / "pid"
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._lock = directory / "pid"
         """Holds the id of the first process. The daemon's processes lock the file while they live."""
 
     def start(self, *, outlive: bool) -> None:
@@ -59,10 +59,10 @@ class PrivateHypervisor:
 
         Unless it may `outlive` this process, the kernel ends it with this process, even after SIGKILL.
         """
-        self._folder.mkdir()
-        log = self._folder / "libvirtd.log"
+        self._directory.mkdir()
+        log = self._directory / "libvirtd.log"
         tie = ["setsid", "--fork"] if outlive else ["setpriv", "--pdeathsig", "KILL"]
-        argv = [find(tie[0]), *tie[1:], *interpreter.command("-m", __name__, str(self._folder))]
+        argv = [find(tie[0]), *tie[1:], *interpreter.command("-m", __name__, str(self._directory))]
         with log.open("wb") as output, self._lock.open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             files = [
@@ -112,26 +112,26 @@ class PrivateHypervisor:
         return int(self._lock.read_text() or 0)
 
     def _answers(self) -> bool:
-        # The folder exists only once the namespaces are complete. Earlier, the host's libvirtd might answer.
-        if not (self._folder / "log").exists():
+        # The directory exists only once the namespaces are complete. Earlier, the host's libvirtd might answer.
+        if not (self._directory / "log").exists():
             return False
         argv = [*self.inside(), find("virsh"), "--connect", URI, "version"]
         return subprocess.run(argv, capture_output=True, check=False, timeout=_WAIT_S).returncode == 0
 
 
-def _serve(folder: Path) -> None:
+def _serve(directory: Path) -> None:
     """Make the namespaces, and run libvirtd in them. Standard input is the locked file for the process id."""
     os.write(0, b"%d" % os.getpid())
     os.environ["PATH"] = search_path()
     if not Path("/var/lib/libvirt").is_dir():
-        raise MissingError("libvirt's folders are missing: apt-get install libvirt-daemon-system")
+        raise MissingError("libvirt's directories are missing: apt-get install libvirt-daemon-system")
     namespaces.enter()
     kernel.mount("sysfs", "/sys", "sysfs")  # the host's shows the host's network devices
     for host in ("/etc/libvirt", "/var/cache/libvirt"):
         kernel.mount("tmpfs", host, "tmpfs", data="mode=755")
     for host, own in (("/var/lib/libvirt", "lib"), ("/var/log/libvirt", "log")):
-        (folder / own).mkdir()
-        kernel.mount(str(folder / own), host, "", flags=kernel.MS_BIND)
+        (directory / own).mkdir()
+        kernel.mount(str(directory / own), host, "", flags=kernel.MS_BIND)
     Path("/etc/libvirt/libvirtd.conf").write_text(_LIBVIRTD)
     Path("/etc/libvirt/qemu.conf").write_text(_QEMU)
     subprocess.run([find("libvirtd")], stdin=subprocess.DEVNULL, check=False)

@@ -39,16 +39,16 @@ _NODES_FILE_HEAD = """\
 
 
 class VirtualMachines:
-    """A cluster of virtual machines, with all its files in `folder`."""
+    """A cluster of virtual machines, with all its files in `directory`."""
 
-    def __init__(self, config: VagrantSettings, folder: Path) -> None:
+    def __init__(self, config: VagrantSettings, directory: Path) -> None:
         self.settings = config
-        self.folder = folder
-        self.private = PrivateHypervisor(folder / "hypervisor") if config.private else None
-        self.vagrant = Vagrant(config, folder, self.inside)
+        self.directory = directory
+        self.private = PrivateHypervisor(directory / "hypervisor") if config.private else None
+        self.vagrant = Vagrant(config, directory, self.inside)
         self.power: Power = Libvirt(self.inside) if config.provider is Provider.LIBVIRT else self.vagrant
-        self.ssh_config = folder / "ssh-config"
-        self.known_hosts = folder / "known_hosts"
+        self.ssh_config = directory / "ssh-config"
+        self.known_hosts = directory / "known_hosts"
 
     def inside(self) -> Sequence[str]:
         """Return the start of a command line for a program that must reach the hypervisor or the machines."""
@@ -69,7 +69,7 @@ class VirtualMachines:
         )
 
     def nodes_file(self) -> str:
-        """Return a file for `--nodes-file`, to be kept in `folder`, that lists the machines as plain hosts."""
+        """Return a file for `--nodes-file`, to be kept in `directory`, that lists the machines as plain hosts."""
         content = {
             "sudo": True,
             "ssh_config": self.ssh_config.name,
@@ -82,7 +82,7 @@ class VirtualMachines:
     def console(self, name: str) -> list[str]:
         """Return the last few non-blank lines of a machine's console, or none if the provider keeps no log."""
         try:
-            text = (self.folder / settings.CONSOLES / f"{name}.log").read_bytes().decode(errors="replace")
+            text = (self.directory / settings.CONSOLES / f"{name}.log").read_bytes().decode(errors="replace")
         except FileNotFoundError:
             return []
         except OSError as error:
@@ -91,7 +91,7 @@ class VirtualMachines:
 
     async def up(self, on_progress: OnProgress) -> None:
         """Create or start all machines, write their SSH configuration, and take snapshots; raises NodeError."""
-        settings.save(self.settings, self.folder)
+        settings.save(self.settings, self.directory)
         if self.private and not self.private.running():
             self.private.start(outlive=not self.settings.temporary)
         try:
@@ -106,11 +106,11 @@ class VirtualMachines:
         if not self.complete():  # a later snapshot could hold what a run has left
             on_progress("taking snapshots for `acked cluster reset`")
             await together(self.power.snapshot(name) for name in self.settings.names)
-            (self.folder / _NODES_FILE).write_text(self.nodes_file())
+            (self.directory / _NODES_FILE).write_text(self.nodes_file())
 
     def complete(self) -> bool:
         """Return whether `up` has ever come to its end."""
-        return (self.folder / _NODES_FILE).exists()
+        return (self.directory / _NODES_FILE).exists()
 
     async def reset(self, name: str) -> None:
         """Revert a machine to its snapshot, and set its clock. Takes seconds."""
@@ -120,18 +120,18 @@ class VirtualMachines:
 
     def spoilt(self, name: str) -> Path:
         """Return the file that exists from the start of a run until that run has left the machine clean."""
-        return self.folder / f"{name}.spoilt"
+        return self.directory / f"{name}.spoilt"
 
     async def down(self, on_progress: OnProgress) -> None:
-        """Remove all machines and the cluster's folder."""
+        """Remove all machines and the cluster's directory."""
         if self.private:
             self.private.stop()
         else:
             await self.vagrant.destroy(on_progress)
-        with files.explain_write_errors(self.folder):
-            for folder in filter(Path.is_dir, self.folder.iterdir()):  # the settings last, for a second try
-                shutil.rmtree(folder)
-            shutil.rmtree(self.folder)
+        with files.explain_write_errors(self.directory):
+            for directory in filter(Path.is_dir, self.directory.iterdir()):  # the settings last, for a retry
+                shutil.rmtree(directory)
+            shutil.rmtree(self.directory)
 
     async def wait_for_login(self, name: str) -> None:
         """Wait until a machine accepts logins, and set its clock to that of this host."""
@@ -207,6 +207,6 @@ def reserved() -> Iterator[bool]:
 
 
 def _recorded() -> VirtualMachines | None:
-    folder = settings.cluster_folder()
-    config = settings.load(folder)
-    return None if config is None else VirtualMachines(config, folder)
+    directory = settings.cluster_directory()
+    config = settings.load(directory)
+    return None if config is None else VirtualMachines(config, directory)

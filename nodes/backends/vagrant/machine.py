@@ -176,8 +176,8 @@ class VagrantCluster(SshCluster):
         super().__init__(config, vms.hosts, partial(VagrantMachine, vms=vms, network=self))
         self.patience_s = vms.settings.patience_s
         self._vms = vms
-        for ability in (FaultyDisk, StallsFlushes):
-            del self.missing[ability.__name__]
+        for capability in (FaultyDisk, StallsFlushes):
+            del self.missing[capability.__name__]
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
         if source != CLIENTS and not await self.machines[source].powered():

@@ -12,7 +12,7 @@ from harness import files
 from harness.errors import DamagedError
 
 PROJECT = Path(__file__).with_name("project").resolve()
-"""The folder of the Vagrantfile. In a checkout it is a link to `vagrant`, and a wheel has a copy."""
+"""The directory of the Vagrantfile. In a checkout it is a link to `vagrant`, and a wheel has a copy."""
 
 CONSOLES = "consoles"
 DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
@@ -60,11 +60,11 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
         """The machines' names, in order."""
         return tuple(f"n{number}" for number in range(1, self.nodes + 1))
 
-    def environment(self, folder: Path) -> Mapping[str, str]:
-        """Return the environment variables for Vagrant. `folder` is the cluster's folder."""
+    def environment(self, directory: Path) -> Mapping[str, str]:
+        """Return the environment variables for Vagrant. `directory` is the cluster's directory."""
         return {
             "VAGRANT_CWD": str(PROJECT),
-            "VAGRANT_DOTFILE_PATH": str(folder / "vagrant"),
+            "VAGRANT_DOTFILE_PATH": str(directory / "vagrant"),
             "VAGRANT_DEFAULT_PROVIDER": str(self.provider),
             "VAGRANT_CHECKPOINT_DISABLE": "1",  # do not check for updates
             "VAGRANT_NO_COLOR": "1",
@@ -73,17 +73,17 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
             "ACKED_MEMORY_MIB": str(self.memory_mib),
             "ACKED_EMULATE": str(int(self.emulate)),
             "ACKED_DATA_DISK": str(int(self.data_disk)),
-            "ACKED_CONSOLES": str(folder / CONSOLES),
+            "ACKED_CONSOLES": str(directory / CONSOLES),
         }
 
 
 def cache() -> Path:
-    """Return the user's folder for boxes and for the cluster."""
+    """Return the user's directory for boxes and for the cluster."""
     return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "acked").expanduser().resolve()
 
 
-def cluster_folder() -> Path:
-    """Return the folder of the cluster. A user has one cluster at a time."""
+def cluster_directory() -> Path:
+    """Return the directory of the cluster. A user has one cluster at a time."""
     return cache() / "cluster"
 
 
@@ -92,25 +92,25 @@ def address(number: int) -> str:
     return f"192.168.56.{10 + number}"
 
 
-def save(settings: VagrantSettings, folder: Path) -> None:
-    """Store the settings in the cluster's folder; raises FolderError or UsageError."""
-    with files.explain_write_errors(folder):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        new = _file(folder).with_suffix(".new")
+def save(settings: VagrantSettings, directory: Path) -> None:
+    """Store the settings in the cluster's directory; raises DirectoryError or UsageError."""
+    with files.explain_write_errors(directory):
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        new = _file(directory).with_suffix(".new")
         new.write_bytes(msgspec.json.format(msgspec.json.encode(settings)))
-        new.replace(_file(folder))
-        (folder / CONSOLES).mkdir(exist_ok=True)
+        new.replace(_file(directory))
+        (directory / CONSOLES).mkdir(exist_ok=True)
 
 
-def load(folder: Path) -> VagrantSettings | None:
-    """Return the settings in a cluster's folder, or None; raises DamagedError."""
+def load(directory: Path) -> VagrantSettings | None:
+    """Return the settings in a cluster's directory, or None; raises DamagedError."""
     try:
-        return msgspec.json.decode(_file(folder).read_bytes(), type=VagrantSettings)
+        return msgspec.json.decode(_file(directory).read_bytes(), type=VagrantSettings)
     except FileNotFoundError:
         return None
     except msgspec.MsgspecError as error:
-        raise DamagedError(f"{_file(folder)}: {error}; remove it after `vagrant destroy`") from error
+        raise DamagedError(f"{_file(directory)}: {error}; remove it after `vagrant destroy`") from error
 
 
-def _file(folder: Path) -> Path:
-    return folder / "cluster.json"
+def _file(directory: Path) -> Path:
+    return directory / "cluster.json"

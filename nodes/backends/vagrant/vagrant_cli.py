@@ -1,4 +1,4 @@
-"""Runs Vagrant's command line, with progress and time-outs.
+"""Runs Vagrant's command line, with progress and timeouts.
 
 Parses the output of `vagrant --machine-readable`: one message `time,target,kind,data…` a line.
 
@@ -151,11 +151,13 @@ OnProgress = Callable[[str], None]
 
 
 class Vagrant:
-    """Vagrant for the cluster in `folder`; also a `Power` for any provider. Raises MissingError and NodeError."""
+    """Vagrant for the cluster in `directory`; also a `Power` for any provider. Raises MissingError and NodeError."""
 
-    def __init__(self, settings: VagrantSettings, folder: Path, inside: Callable[[], Sequence[str]]) -> None:
+    def __init__(
+        self, settings: VagrantSettings, directory: Path, inside: Callable[[], Sequence[str]]
+    ) -> None:
         self._inside = inside
-        self._environment = settings.environment(folder)
+        self._environment = settings.environment(directory)
 
     async def up(self, on_progress: OnProgress) -> None:
         """Create and provision missing machines, and start those that are off."""
@@ -208,7 +210,7 @@ class Vagrant:
             argv, silence_s=SILENCE_S, env=self._environment, on_line=read
         )
         if status != 0:
-            # A broken plug-in ends with a Ruby backtrace, whose first line has the error.
+            # A broken plugin ends with a Ruby backtrace, whose first line has the error.
             why = failure(messages) or (stderr.strip() or stdout.strip()).partition("\n")[0]
             raise NodeError(f"vagrant {' '.join(arguments)} failed: {why}")
         return messages

@@ -137,7 +137,7 @@ BUGS = (
     Bug(
         name="segment-without-directory-fsync",
         summary="The name of a new file of the log is not flushed.",
-        edits=(Edit("wal.py", "path)\n        self._files.sync_folder(self._folder)", "path)"),),
+        edits=(Edit("wal.py", "path)\n        self._files.sync_directory(self._directory)", "path)"),),
         where=Where(settings={"segment_kb": 16}),
         needs=("power-cut",),
     ),
@@ -168,12 +168,12 @@ BUGS = (
             Edit(
                 "disk_effects.py",
                 "host.markers.add(self._core.meta.identity)",
-                'host.files.close(host.files.open(storage._folder / "vouches", create=True))',
+                'host.files.close(host.files.open(storage._directory / "vouches", create=True))',
             ),
             Edit(
                 "server.py",
                 "found.meta.identity in host.markers",
-                'host.files.exists(storage._folder / "vouches")',
+                'host.files.exists(storage._directory / "vouches")',
             ),
         ),
         where=_IN_MEMORY,

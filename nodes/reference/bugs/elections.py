@@ -39,8 +39,8 @@ BUGS = (
             Edit(
                 "core.py",
                 "self.out.append(fx.SaveMeta(self.meta))",
-                "mine = self.settings.leads(self.name, self.meta.promised)\n"
-                "        self.out.append(fx.SaveMeta(self.meta if mine else replace(self.meta, promised=0)))",
+                "mine = self.settings.leads(self.name, self.meta.current_epoch)\n"
+                "        self.out.append(fx.SaveMeta(self.meta if mine else replace(self.meta, current_epoch=0)))",
             ),
         ),
         where=Where(modes=(Mode.QUORUM, Mode.ASYNC), settings={"lease_ms": 250, "election_ms": 300}),
@@ -54,16 +54,16 @@ BUGS = (
             Edit(
                 "core.py",
                 "self.meta = replace(",
-                "if not self.settings.leads(self.name, self.meta.promised):\n"
-                "            self.older = self.meta.promised\n"
+                "if not self.settings.leads(self.name, self.meta.current_epoch):\n"
+                "            self.older = self.meta.current_epoch\n"
                 "        self.meta = replace(",
             ),
             Edit(
                 "core.py",
                 "self.out.append(fx.SaveMeta(self.meta))",
-                "mine = self.settings.leads(self.name, self.meta.promised)\n"
-                "        kept = getattr(self, 'older', 0) if mine else self.meta.promised\n"
-                "        self.out.append(fx.SaveMeta(replace(self.meta, promised=kept)))",
+                "mine = self.settings.leads(self.name, self.meta.current_epoch)\n"
+                "        kept = getattr(self, 'older', 0) if mine else self.meta.current_epoch\n"
+                "        self.out.append(fx.SaveMeta(replace(self.meta, current_epoch=kept)))",
             ),
         ),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
@@ -149,10 +149,10 @@ BUGS = (
         name="old-primary-not-fenced",
         summary="Replicas follow whichever primary spoke last, and primaries ignore newer epochs.",
         edits=(
-            Edit("node.py", "if epoch < core.meta.promised:", "if isinstance(self.role, Primary):"),
-            Edit("node.py", "if epoch > core.meta.promised:", "if epoch != core.meta.promised:"),
+            Edit("node.py", "if epoch < core.meta.current_epoch:", "if isinstance(self.role, Primary):"),
+            Edit("node.py", "if epoch > core.meta.current_epoch:", "if epoch != core.meta.current_epoch:"),
             Edit("node.py", "Primary) and self.role.holds_lease(now)", "Primary)"),
-            Edit("primary.py", "if message.promised > self.epoch:", "if False:"),
+            Edit("primary.py", "if message.current_epoch > self.epoch:", "if False:"),
         ),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC, Mode.ASYNC)),
         needs=("pause",),

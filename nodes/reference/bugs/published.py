@@ -130,12 +130,12 @@ BUGS = (
         needs=("partition", "kill"),
     ),
     Bug(
-        name="logs-compared-by-promised-epochs",
+        name="logs-compared-by-current_epoch-epochs",
         summary="Voters compare logs by the epochs that their nodes have promised, not by their last entries.",
         report="https://issues.apache.org/jira/browse/ZOOKEEPER-4643",
         edits=(
-            Edit("election.py", "log_epoch=end.epoch,", "log_epoch=self._core.meta.promised,"),
-            Edit("election.py", "< core.log.end:", "< LogEnd(core.meta.promised, core.log.last):"),
+            Edit("election.py", "log_epoch=end.epoch,", "log_epoch=self._core.meta.current_epoch,"),
+            Edit("election.py", "< core.log.end:", "< LogEnd(core.meta.current_epoch, core.log.last):"),
         ),
         where=Where(modes=_REPLICATED),
         needs=("partition", "kill"),

@@ -20,7 +20,7 @@ _INTERRUPTED = re.compile("FATAL|canceling statement|closed the connection|conne
 
 
 class Postgres:
-    """Keeps its cluster in `pg` below the mirrored folder."""
+    """Keeps its cluster in `pg` below the mirrored directory."""
 
     def __init__(self, port: int) -> None:
         self._port, self._password = port, secrets.token_hex(16)
@@ -28,7 +28,7 @@ class Postgres:
         self._programs: dict[str, str] = {}
 
     async def home(self, machine: Machine) -> str:
-        """Find the programs, and return the folder of the user `postgres`."""
+        """Find the programs, and return the directory of the user `postgres`."""
         if machine.name not in self._programs:
             server = await Build("postgresql", {}).program(
                 machine, await packaged_program(machine, "postgres")
@@ -38,7 +38,7 @@ class Postgres:
         await account.make_home()
         return account.home
 
-    async def initialise(self, machine: Machine, folder: str) -> None:
+    async def initialise(self, machine: Machine, directory: str) -> None:
         """Create the cluster with the clients' table."""
         account, programs = self._accounts[machine.name], self._programs[machine.name]
         schema = (
@@ -49,9 +49,9 @@ class Postgres:
         )
         await initdb(account, programs, "pg")
         await prepare_cluster(account, programs, "pg", self._password, schema)
-        await output_of(machine, "mv", f"{account.home}/pg", folder)
+        await output_of(machine, "mv", f"{account.home}/pg", directory)
 
-    def command(self, machine: Machine, folder: str) -> list[str]:
+    def command(self, machine: Machine, directory: str) -> list[str]:
         """Return the command of the server.
 
         The server is process 2 of its namespace, so it takes a `postmaster.pid` from any machine for its own.
@@ -60,7 +60,7 @@ class Postgres:
             f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
         )
         server = f"{self._programs[machine.name]}/postgres"
-        return self._accounts[machine.name].command(server, "-D", f"{folder}/pg", *options)
+        return self._accounts[machine.name].command(server, "-D", f"{directory}/pg", *options)
 
     def client(self, machine: Machine) -> PostgresClient:
         return PostgresClient(f"{self._address(machine)} password={self._password}", node=machine.name)
@@ -72,7 +72,7 @@ class Postgres:
         finally:
             await admin.close()
 
-    async def inspect(self, machine: Machine, folder: str) -> Inspection:
+    async def inspect(self, machine: Machine, directory: str) -> Inspection:
         """Check all tables and indexes with `pg_amcheck`."""
         argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
         done = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})

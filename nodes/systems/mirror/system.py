@@ -110,11 +110,11 @@ class MirrorSystem(System):
         self.timeouts = (lease, takeover, alone) if alone.seconds else (lease, takeover)
         self._connections = KeptConnections(self._exchange_proofs)
         self._processes: dict[str, Process] = {}
-        self._folders: dict[str, str] = {}
+        self._directories: dict[str, str] = {}
         """Where the application finds its data on each side."""
 
     def contract(self) -> Contract:
-        """Promise the mode's copies. The mirror, not the application, stops a former primary."""
+        """Guarantee the mode's copies. The mirror, not the application, stops a former primary."""
         degrades = self._options.alone_after_ms > 0
         contract = contract_for(
             self._mode,
@@ -140,7 +140,7 @@ class MirrorSystem(System):
     async def start(self, machine: Machine) -> None:
         """Write the mirror's file, and start its process."""
         home = machine.directory if machine.name == self._witness else await self._application.home(machine)
-        mount = self._folders[machine.name] = f"{home}/mount"
+        mount = self._directories[machine.name] = f"{home}/mount"
         fields = {
             "sides": [self.machines[side].address for side in self._sides],
             "witness": self.machines[self._witness].address,
@@ -244,14 +244,14 @@ class MirrorSystem(System):
             return before is not None and before == (await self._ask(node))["position"]
 
         await until(f"a pause in the changes on {node}", copy_at_rest)
-        self._folders[node] = copy
+        self._directories[node] = copy
         await machine.start("application", [*CONFINED, *self._application.command(machine, copy)])
         await until(
             f"the application on {node}", lambda: self._application.version(machine), timeout_s=OPEN_S
         )
 
     async def inspect(self, node: str) -> Inspection:
-        return await self._application.inspect(self.machines[node], self._folders[node])
+        return await self._application.inspect(self.machines[node], self._directories[node])
 
     async def version(self, node: str) -> str:
         return f"under {self._options.application} {await self._application.version(self.machines[node])}"
@@ -269,10 +269,10 @@ class MirrorSystem(System):
 
     async def _exchange_proofs(self, connection: NodeConnection, address: Address) -> None:
         ask, nonce = partial(connection.ask, deadline=math.inf), secrets.token_hex(16)
-        ours, theirs = network.proofs(
+        ours, theirs = network.evidence_items(
             self._secret, address, nonce, (await ask({"nonce": nonce})).get("nonce")
         )
-        network.require_proof(await ask({"proof": ours}), theirs)
+        network.require_evidence(await ask({"evidence": ours}), theirs)
 
     async def _ask(
         self, node: str, op: str = "status", timeout_s: float = ANSWER_S, **more: bool
@@ -329,16 +329,16 @@ def _check(options: _Options, config: SystemConfig) -> None:
 
 
 class Application(Protocol):
-    """A server that keeps its data in one folder. Methods raise NodeError, or MissingError for a program."""
+    """A server that keeps its data in one directory. Methods raise NodeError, or MissingError for a program."""
 
     async def home(self, machine: Machine) -> str:
-        """Return a folder on the machine's disk that the server can enter. Called before each start."""
+        """Return a directory on the machine's disk that the server can enter. Called before each start."""
 
-    async def initialise(self, machine: Machine, folder: str) -> None:
-        """Put the first data into an empty folder."""
+    async def initialise(self, machine: Machine, directory: str) -> None:
+        """Put the first data into an empty directory."""
 
-    def command(self, machine: Machine, folder: str) -> list[str]:
-        """Return the command that runs the server on the data in a folder."""
+    def command(self, machine: Machine, directory: str) -> list[str]:
+        """Return the command that runs the server on the data in a directory."""
 
     def client(self, machine: Machine) -> Client:
         """Return a client with `append`, `get` and `peek`."""
@@ -346,5 +346,5 @@ class Application(Protocol):
     async def version(self, machine: Machine) -> str:
         """Ask the running server for its version."""
 
-    async def inspect(self, machine: Machine, folder: str) -> Inspection:
-        """Check the files of the server that runs on a folder."""
+    async def inspect(self, machine: Machine, directory: str) -> Inspection:
+        """Check the files of the server that runs on a directory."""

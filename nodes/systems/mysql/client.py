@@ -33,7 +33,7 @@ _CONFLICTS = (
 )
 _ROLLED_BACK = (
     1142,  # no right to use the table
-    1205,  # time-out of a lock wait
+    1205,  # timeout of a lock wait
     1290,  # the server is read-only
 )
 

@@ -46,7 +46,7 @@ _LINE = re.compile(
 )
 _PREFIX = "(skip_|disable_|enable_)?"
 
-# The other flavor ignores these if they are loose, so no contract and no remedy may rest on them.
+# The other flavor ignores these if they are loose, so no contract and no fix may rest on them.
 _ONLY_MYSQL = ("rpl_semi_sync_master_wait_for_slave_count",)
 _ONLY_MARIADB = ("debug_no_sync",)
 
@@ -59,13 +59,13 @@ _TEXTS = {
     PROVIDER_OPTIONS: f"({_PROVIDER_OPTION}(;|$))*",
     "init_rpl_role|binlog_storage_engine": WORD,
 }
-_OF_PLUG_INS = (
+_OF_PLUGINS = (
     r".*\..*|(wsrep|group_replication|mysqlx|ndb|clone|feedback|keyring|rocksdb|tokudb|spider|pxc|s3)(_.*)?"
     r"|(server_audit|audit_log|connection_control|query_response_time|thread_pool|file_key_management)(_.*)?"
     r"|(validate_password|\w+_password_check|authentication_(?!policy)\w+|gssapi|pam|rewriter|provider)(_.*)?"
     r"|(sql_error_log|password_reuse_check|(aws|hashicorp)_key_management|version_tokens|daemon_memcached)(_.*)?"
 )
-"""The options of plug-ins and components that Acked does not load."""
+"""The options of plugins and components that Acked does not load."""
 _LEFT_OUT = (
     # filters, and sizes that may not fit
     r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)|(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
@@ -77,7 +77,7 @@ _LEFT_OUT = (
     # other tasks than serving, and other places for logs
     r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
     r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
-    f"|{_OF_PLUG_INS}"
+    f"|{_OF_PLUGINS}"
 )
 
 _PLAIN_REPLICATION = "Remove its options to test a primary with replicas"
@@ -113,7 +113,7 @@ _RULES = {
     ),
     "no-network": _NO_REPLICA,
     **place_rules(
-        folders="datadir|log_bin|relay_log|innodb_(data|log_group)_home_dir", address="bind_address"
+        directories="datadir|log_bin|relay_log|innodb_(data|log_group)_home_dir", address="bind_address"
     ),
     "engine": Rule(
         names="(default_|enforce_)?storage_engine",
@@ -212,7 +212,7 @@ def as_read_by(files: Configuration, version: str) -> Configuration:
 def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
     """Return the names among the left-out options that the server's help does not list, and that it may refuse.
 
-    Only the server can decide, because it still accepts some options that it has removed. A plug-in that the
+    Only the server can decide, because it still accepts some options that it has removed. A plugin that the
     files load and Acked does not could add any name. Then only a name that resembles a listed one is suspect.
     """
     foreign = {PLUG_IN, "early_plugin_load"} & files.left_out.keys()
@@ -222,7 +222,7 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
         for name, origin in files.left_out.items()
         if name not in files.loose and for_version(origin, version)
         if not {name, re.sub("^(skip|disable|enable|maximum|autoset)_", "", name)} & listed
-        if not re.fullmatch(f"{_PREFIX}(?:{_OF_PLUG_INS})", name)
+        if not re.fullmatch(f"{_PREFIX}(?:{_OF_PLUGINS})", name)
         if not foreign or difflib.get_close_matches(name, listed, cutoff=0.9)
     ]
 
@@ -276,14 +276,14 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
     for name, value in found:
         if not re.fullmatch(r"[\w.]{1,128}", name, re.ASCII):
             raise UsageError(f"{file}:1: a setting has a name that no server knows")
-        # Some variables are no options. Those of semi-sync are, and they prove their plug-in.
+        # Some variables are no options. Those of semi-sync are, and they prove their plugin.
         yield ConfigLine(
             _canonical(True, name), " ".join(str(value).split()), f"{file}:1", loose="semi_sync" not in name
         )
 
 
 def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
-    """Yield a line in the spelling that the rest of Acked knows. Each plug-in of a list gets its own line."""
+    """Yield a line in the spelling that the rest of Acked knows. Each plugin of a list gets its own line."""
     prefix, _, rest = line.name.partition("_")
     if prefix in ("skip", "disable", "enable") and rest == "log_bin":
         yield replace(
@@ -310,7 +310,7 @@ def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
 
 
 def _canonical(renamed: bool, name: str) -> str:
-    """MySQL has `renamed` many options, and knows both names. Those of semi-sync depend on the plug-in."""
+    """MySQL has `renamed` many options, and knows both names. Those of semi-sync depend on the plugin."""
     name = name.lower().replace("-", "_").removeprefix("loose_")
     return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
 

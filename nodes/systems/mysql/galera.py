@@ -4,7 +4,7 @@ Every member could take writes. Acked sends all clients to one of them, the *wri
 that node the primary. A server that starts without a quorum serves no SQL, so its position comes from a recovery
 before each start.
 
-What the settings of a Galera cluster promise, how they lose writes, and what mends that.
+What the settings of a Galera cluster guarantee, how they lose writes, and what mends that.
 """
 
 import asyncio
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from harness.api import (
     Cluster,
     Deployment,
+    Fix,
     IsolationLevel,
     Machine,
     Mode,
@@ -26,7 +27,6 @@ from harness.api import (
     OperationFailed,
     Procedure,
     Process,
-    Remedy,
     ReplicaGroup,
     Risk,
     Role,
@@ -34,7 +34,7 @@ from harness.api import (
     SettingError,
     SystemConfig,
     Timeout,
-    UserFolders,
+    UserDirectories,
     cancel_and_wait,
     contract_for,
     together,
@@ -48,7 +48,7 @@ from nodes.systems.mysql.risks import flush_risks, procedure
 from nodes.systems.mysql.settings import BaseSettings
 from nodes.systems.mysql.system import MariaDBPrograms
 from nodes.systems.releases import ReleaseOptions
-from nodes.systems.sql.account import COMMAND_S, EmptyFolders
+from nodes.systems.sql.account import COMMAND_S, EmptyDirectories
 from nodes.systems.sql.system import SqlSystem, shared_password
 
 _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock_wait_timeout": "3"}
@@ -99,7 +99,9 @@ class GaleraSettings(BaseSettings):
         )
         self.contract = replace(
             contract,
-            promise="on the disk of the one node that clients write to, and in the memory of the current members",
+            guarantee=(
+                "on the disk of the one node that clients write to, and in the memory of the current members"
+            ),
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
@@ -120,9 +122,7 @@ class GaleraSettings(BaseSettings):
                 setting=PROVIDER_OPTIONS,
                 effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum goes on alone.",
                 fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
-                remedy={
-                    _PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))
-                },
+                fix={_PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))},
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
         yield Risk(
@@ -141,10 +141,10 @@ class GaleraSettings(BaseSettings):
         )
         yield Risk(effect="An operator may start the cluster anew from a node that is not the most advanced.")
 
-    def procedure(self, remedy: Remedy) -> Procedure:
-        """Return the steps of a remedy. A new line of provider options would drop those that Acked left out."""
-        found = procedure(self, {path: value for path, value in remedy.items() if path != _PROVIDER_PATH})
-        if _PROVIDER_PATH not in remedy:
+    def procedure(self, fix: Fix) -> Procedure:
+        """Return the steps of a fix. A new line of provider options would drop those that Acked left out."""
+        found = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
+        if _PROVIDER_PATH not in fix:
             return found
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
         steps = (
@@ -330,10 +330,10 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
 
     async def setup(self, cluster: Cluster) -> None:
-        password, empty = shared_password(), EmptyFolders()
+        password, empty = shared_password(), EmptyDirectories()
         for name, machine in cluster.machines.items():
             server = self._servers[name] = GaleraServer(machine, self._settings, password, empty)
-            server.account.rootless = UserFolders.__name__ in cluster.missing
+            server.account.rootless = UserDirectories.__name__ in cluster.missing
         await together(server.set_up() for server in self._servers.values())
         await together(server.introduce(list(cluster.machines.values())) for server in self._servers.values())
 
@@ -425,8 +425,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     def risks(self) -> Iterator[Risk]:
         return self._settings.risks()
 
-    def procedure(self, remedy: Remedy) -> Procedure:
-        return self._settings.procedure(remedy)
+    def procedure(self, fix: Fix) -> Procedure:
+        return self._settings.procedure(fix)
 
     async def disconnect(self) -> None:
         await together(server.close() for server in self._servers.values())

@@ -1,16 +1,16 @@
 """How the settings of MySQL and MariaDB lose writes, what the servers log then, and what mends it.
 
-How an operator applies a remedy to running servers of MySQL or MariaDB.
+How an operator applies a fix to running servers of MySQL or MariaDB.
 
 Semi-sync needs other lines on the primary than on a replica. With the source side on, a replica waits for replicas
-of its own after each transaction that it logs. Without a time-out it then stops applying for good.
+of its own after each transaction that it logs. Without a timeout it then stops applying for good.
 """
 
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from harness.api import Copy, Procedure, Remedy, Risk
+from harness.api import Copy, Fix, Procedure, Risk
 from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
     FAILOVERS,
@@ -60,7 +60,7 @@ def _risk(
     log: str = "",
 ) -> Risk:
     source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
-    remedy = {} if mend == "" else {f"parameters.{name}": mend}
+    fix = {} if mend == "" else {f"parameters.{name}": mend}
     skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
     return Risk(
         setting=name,
@@ -68,7 +68,7 @@ def _risk(
         fault_scenarios=fault_scenarios,
         skips=skips,
         log=log,
-        remedy=remedy,
+        fix=fix,
         source=source,
     )
 
@@ -105,12 +105,12 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
     gave_up = "Timeout waiting for reply of binlog"
     if off := next((name for name in sides if not is_on(values[name])), None):
         effect = (
-            "Semi-sync is off on this side, or its plug-in is not loaded. So no replica confirms a commit."
+            "Semi-sync is off on this side, or its plugin is not loaded. So no replica confirms a commit."
         )
         # The file may say "on" in vain, with a loose option. Acked keeps the server's answer to an equal text.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
-        yield replace(risk, remedy={f"parameters.{name}": value for name, value in on.items()})
+        yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
         return
     if (seconds := timeout_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
         effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
@@ -194,9 +194,9 @@ _AFTER_SEMI_SYNC = (
 _MARIADB_DEADLOCK = "After a partition, the primary may deadlock, so that all commits block (case 13h)."
 
 
-def procedure(settings: BaseSettings, remedy: Remedy) -> Procedure:
+def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
     """Implement `ConfigurableSystem.procedure`."""
-    values = parameters_of(remedy)
+    values = parameters_of(fix)
     shared = {name: value for name, value in values.items() if not name.startswith("rpl_semi_sync_")}
     by_role, restarts = shared != values, values.keys() & _NEED_RESTART
     commands = _set({name: value for name, value in shared.items() if name not in _ONLY_IN_FILE})
@@ -247,7 +247,7 @@ def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> 
     ]
     if installs:
         yield (
-            "On every node, run in SQL, but skip a plug-in that SHOW PLUGINS lists:",
+            "On every node, run in SQL, but skip a plugin that SHOW PLUGINS lists:",
             "SET @was = @@super_read_only, GLOBAL super_read_only = OFF;",
             *installs,
             "SET GLOBAL super_read_only = @was;",

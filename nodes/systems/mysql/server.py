@@ -12,7 +12,7 @@ from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import for_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
-from nodes.systems.sql.account import EmptyFolders, ServiceAccount
+from nodes.systems.sql.account import EmptyDirectories, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import SqlServer
 
@@ -25,7 +25,7 @@ GRANT SELECT, INSERT, UPDATE ON acked.* TO acked;
 {table};
 """
 _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tablespaces)|lower_case\w+)=")
-"""The options that shape a new data folder."""
+"""The options that shape a new data directory."""
 
 
 SettingsT = TypeVar("SettingsT", bound=BaseSettings)
@@ -43,7 +43,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
     _no_files = "--no-defaults"
     _operator: Mapping[str, str] = {"user": "operator", "init_command": "SET sql_notes = 0"}
 
-    def __init__(self, machine: Machine, settings: SettingsT, password: str, empty: EmptyFolders) -> None:
+    def __init__(self, machine: Machine, settings: SettingsT, password: str, empty: EmptyDirectories) -> None:
         self.machine = machine
         self.account = ServiceAccount(machine, self.user, {"MYSQL_PWD": password})
         self._port = settings.ports["server"]
@@ -75,42 +75,45 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
 
     @abc.abstractmethod
     async def _initialize(self, *options: str) -> None:
-        """Create the data folder that the options name, and run the file `schema.sql` in it."""
+        """Create the data directory that the options name, and run the file `schema.sql` in it."""
 
     async def _release(self) -> str:
         return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
 
     async def _check_options(self, files: Configuration, version: str) -> None:
         """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
-        server, folders = self.programs[0], self._folders("")  # or else MariaDB opens the host's own data
-        await self._run(server, *folders, *self._parameters(), *self.dry_run)
-        listing = await self._run(server, *folders, "--help", "--verbose")
+        server, directories = (
+            self.programs[0],
+            self._directories(""),
+        )  # or else MariaDB opens the host's own data
+        await self._run(server, *directories, *self._parameters(), *self.dry_run)
+        listing = await self._run(server, *directories, "--help", "--verbose")
         names = unlisted_options(self._settings.flavor, files, listing, version)
         try:
-            await self._run(server, *(f"--{name}=" for name in names), *folders, *self.dry_run)
+            await self._run(server, *(f"--{name}=" for name in names), *directories, *self.dry_run)
         except NodeError as error:
             if re.search("unknown (variable|option)", str(error)):  # any other error is about the empty value
                 raise
 
     async def _unpack_empty(self) -> None:
-        """Make the folder `new`, with the accounts and the empty table."""
+        """Make the directory `new`, with the accounts and the empty table."""
         schema = _SCHEMA.format(password=self._password, table=CREATE_TABLE.format(table=f"acked.{TABLE}"))
         layout = list(filter(_LAYOUT.match, self._parameters()))
 
         async def initialize() -> None:
             await self.account.write("schema.sql", schema)
-            await self._initialize(*self._folders("new"), *layout)
+            await self._initialize(*self._directories("new"), *layout)
 
         await self.account.run("rm", "-rf", "new")
         await self._empty.make(self.account, "new", (await self._release(), schema, *layout), initialize)
 
-    async def _launch(self, folder: str, *options: str) -> Process:
-        return await self.account.start(self.programs[0], *self._command(folder), *options)
+    async def _launch(self, directory: str, *options: str) -> Process:
+        return await self.account.start(self.programs[0], *self._command(directory), *options)
 
-    def _command(self, folder: str) -> tuple[str, ...]:
+    def _command(self, directory: str) -> tuple[str, ...]:
         return (
             self._settings.build.current(self.machine, self.programs[0]),
-            *(self._no_files, *self._folders(folder), *self._parameters()),
+            *(self._no_files, *self._directories(directory), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
             "--socket=",  # none: after a crash, its lock file may name a process that exists again
         )
@@ -119,7 +122,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         path = self._settings.build.current(self.machine, program)
         return await self.account.run(path, "--no-defaults", *options, stdin=stdin)
 
-    def _folders(self, data: str) -> tuple[str, str]:
+    def _directories(self, data: str) -> tuple[str, str]:
         # Local machines share /tmp and have equal process ids, so temporary tables would collide there.
         return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
 

@@ -34,7 +34,7 @@ from nodes.systems.sql.system import FailoverKind, SqlSettings
 CONNECT_RETRY_S = 1
 
 NEVER_MS = 2**32 - 1
-"""The longest time-out of semi-sync that every server takes: 49 days."""
+"""The longest timeout of semi-sync that every server takes: 49 days."""
 
 _FIRST_WRITE_S = 30
 """A run can't begin if its first write takes longer."""
@@ -137,7 +137,7 @@ class BinlogSettings(BaseSettings):
         return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a primary has `shown`. A side whose plug-in is not loaded is off."""
+        """Return the settings that a primary has `shown`. A side whose plugin is not loaded is off."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
         found = [
             replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
@@ -145,9 +145,9 @@ class BinlogSettings(BaseSettings):
             else each
             for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
         ]
-        plug_ins = (line for line in self.parameters.lines if line.name == PLUG_IN)
+        plugins = (line for line in self.parameters.lines if line.name == PLUG_IN)
         found.append(ServerSetting("version", shown["version"], "the server"))
-        return [*found, *(ServerSetting(PLUG_IN, str(line.value), line.origin) for line in plug_ins)]
+        return [*found, *(ServerSetting(PLUG_IN, str(line.value), line.origin) for line in plugins)]
 
     def deployment(self) -> Deployment:
         """Describe the cluster, and what Acked switches with a node's role."""
@@ -175,10 +175,10 @@ class BinlogSettings(BaseSettings):
             raise self.parameters.refusal(name, why)
 
     def _choose_side(self, word: str, old_word: str) -> str:
-        """MySQL has a plug-in for each word. Most hosts load it by INSTALL PLUGIN, which no file shows.
+        """MySQL has a plugin for each word. Most hosts load it by INSTALL PLUGIN, which no file shows.
 
-        A server without the plug-in refuses its options. So an option that is not loose proves the plug-in.
-        Without such a proof the file's words count, because a server can't load the plug-ins of both words.
+        A server without the plugin refuses its options. So an option that is not loose proves the plugin.
+        Without such a proof the file's words count, because a server can't load the plugins of both words.
         """
         lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from harness.api import (
     Deployment,
     Effect,
+    Fix,
     InjectionSpec,
     Machine,
     Mode,
@@ -24,7 +25,6 @@ from harness.api import (
     OperationFailed,
     OwnFaultScenario,
     Procedure,
-    Remedy,
     Risk,
     ServerSetting,
     SystemConfig,
@@ -34,7 +34,7 @@ from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
-from nodes.systems.sql.account import EmptyFolders
+from nodes.systems.sql.account import EmptyDirectories
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, OperatedSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
@@ -71,7 +71,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
         super().__init__(config)
         options = BinlogOptions.read(config.settings)
         self._settings = BinlogSettings(self._flavor, config, options)
-        self._empty = EmptyFolders()
+        self._empty = EmptyDirectories()
         self._configure(self._settings, options.isolation)
         self._fail_over_after(options.failover_after_s)
         if self._settings.semi_sync:
@@ -94,8 +94,8 @@ class BinlogSystem(OperatedSystem[ServerT]):
     def risks(self) -> Iterator[Risk]:
         return find_risks(self._settings)
 
-    def procedure(self, remedy: Remedy) -> Procedure:
-        return procedure(self._settings, remedy)
+    def procedure(self, fix: Fix) -> Procedure:
+        return procedure(self._settings, fix)
 
     async def stop_applying(self, node: str) -> str:
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""
@@ -127,7 +127,7 @@ class MySQLServer(BinlogServer):
     dry_run = ("--validate-config", "--log-error-verbosity=1")
 
     async def clone(self, primary: Machine) -> None:
-        await self.account.run("rm", "-rf", "data")  # the disk has no room for two folders
+        await self.account.run("rm", "-rf", "data")  # the disk has no room for two directories
         await self._unpack_empty()
         await self.account.replace_data("new")
 
@@ -206,7 +206,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.run("mv", "partial", name)
 
     async def restore(self, name: str) -> None:
-        """Load a dump into a new folder, through a server that clients can't reach."""
+        """Load a dump into a new directory, through a server that clients can't reach."""
         await self._unpack_empty()
         server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
         client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")

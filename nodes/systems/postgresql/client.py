@@ -6,7 +6,7 @@ connection, or if the server rolled it back. After any other error the outcome i
 Sends statements through libpq, below psycopg's cursors.
 
 A cancelled call of a cursor cancels the statement on the server, and so ends a commit's wait for its standby: the
-harness's time-out would become a fault. Cursors also take several times the CPU for each statement.
+harness's timeout would become a fault. Cursors also take several times the CPU for each statement.
 """
 
 import asyncio
@@ -136,7 +136,7 @@ class PostgresClient:
     """A client of the server at `conninfo`, a libpq connection string. Replies name `node` as their sender.
 
     A commit that succeeds with a warning is degraded, unless `ignore_warnings` is set. With `cancel_after_s` the
-    client cancels a slow statement and waits for the answer, as JDBC's query time-out does. `table` is pasted
+    client cancels a slow statement and waits for the answer, as JDBC's query timeout does. `table` is pasted
     into statements, so it must be a trusted name.
     """
 

@@ -56,7 +56,7 @@ _RULES = {
     "no-network": Rule(
         names="listen_addresses", values="", effect="lets no standby connect", way_on=ALONE, replicas=True
     ),
-    **place_rules(folders="data_directory", address="listen_addresses"),
+    **place_rules(directories="data_directory", address="listen_addresses"),
     "own-replication": Rule(
         names="shared_preload_libraries",
         values=r".*\b(bdr|spock|pgactive|multimaster|neon|orioledb)\b.*",
@@ -148,7 +148,7 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             fault_scenarios=(*POWER_CUTS, "flush-pending"),
             skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
             log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
-            remedy={"parameters.fsync": "on"},
+            fix={"parameters.fsync": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FSYNC",
         )
     if level == "off":
@@ -158,23 +158,23 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             effect=effect,
             fault_scenarios=RESTARTS + failovers,
             skips=tuple(Copy),
-            remedy=flushed,
+            fix=flushed,
             source=source,
         )
     if level == "local":
         effect = "A commit waits for no standby, even if standbys are named."
-        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, remedy=flushed, source=source)
+        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, fix=flushed, source=source)
     if level == "remote_write":
         effect = "A standby confirms a commit before it has flushed it."
         cuts = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=cuts, remedy=flushed, source=source)
+        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=cuts, fix=flushed, source=source)
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",
             effect="The server repeats a failed flush, although Linux may have dropped the data.",
             fault_scenarios=("flush-fails",),
             log="could not fsync file",
-            remedy={"parameters.data_sync_retry": "off"},
+            fix={"parameters.data_sync_retry": "off"},
             source=f"{_MANUAL}runtime-config-error-handling.html#GUC-DATA-SYNC-RETRY",
         )
     for name in ("zero_damaged_pages", "ignore_checksum_failure", "ignore_invalid_pages"):
@@ -182,14 +182,14 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             yield Risk(
                 setting=name,
                 effect="The server goes on over a damaged page. These runs damage no page.",
-                remedy={f"parameters.{name}": "off"},
+                fix={f"parameters.{name}": "off"},
                 source=f"{_MANUAL}runtime-config-developer.html",
             )
     if not is_on(values["full_page_writes"]):
         yield Risk(
             setting="full_page_writes",
             effect="Recovery can't mend a page that a power cut has torn. These runs tear no page.",
-            remedy={"parameters.full_page_writes": "on"},
+            fix={"parameters.full_page_writes": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FULL-PAGE-WRITES",
         )
 
@@ -204,7 +204,7 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
             setting=NAMES,
             effect=f"No standby is named, so a commit waits for none, whatever {LEVEL} says.",
             fault_scenarios=FAILOVERS,
-            remedy={f"parameters.{NAMES}": "ANY 1 (*)"},
+            fix={f"parameters.{NAMES}": "ANY 1 (*)"},
             source=source,
         )
     elif "*" in values[NAMES]:
@@ -218,7 +218,7 @@ HAZARDS = (
         known_issue="02a-postgresql-cancelled-wait",
     ),
     Risk(
-        effect="A driver's query time-out cancels that wait, too.",
+        effect="A driver's query timeout cancels that wait, too.",
         known_issue="02b-postgresql-driver-timeout",
     ),
     Risk(

@@ -1,4 +1,4 @@
-"""How an operator applies a remedy to running servers of PostgreSQL, with or without Patroni.
+"""How an operator applies a fix to running servers of PostgreSQL, with or without Patroni.
 
 Standbys get every change, too, because each of them may become the primary.
 """
@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 
 import yaml
 
-from harness.api import Procedure, Remedy
+from harness.api import Fix, Procedure
 from nodes.systems.configuration import FLUSH_STEP, parameters_of
 from nodes.systems.postgresql.configuration import LEVEL, NAMES, line
 from nodes.systems.postgresql.settings import PostgresSettings
@@ -28,9 +28,9 @@ _AFTERWARDS = {
 }
 
 
-def postgresql_procedure(settings: PostgresSettings, remedy: Remedy) -> Procedure:
+def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
     """Implement `ConfigurableSystem.procedure` with lines for `postgresql.conf`."""
-    values = parameters_of(remedy)
+    values = parameters_of(fix)
     checks = list(_check_standbys(settings, values, any_standby=NAMES in values))
     append = "On every node, append this file to postgresql.conf."
     if NAMES in values:
@@ -49,10 +49,10 @@ def postgresql_procedure(settings: PostgresSettings, remedy: Remedy) -> Procedur
     )
 
 
-def patroni_procedure(settings: PostgresSettings, remedy: Remedy, *, chooses: bool) -> Procedure:
+def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
     """Implement `procedure` with a change of the DCS. Patroni `chooses` standbys already, or not."""
-    values = parameters_of(remedy)
-    own = {path.partition(".")[2]: value for path, value in remedy.items() if path.startswith("patroni.")}
+    values = parameters_of(fix)
+    own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own
     checks = list(_check_standbys(settings, values, any_standby=strict or (chooses and LEVEL in values)))
     steps = [

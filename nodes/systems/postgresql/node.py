@@ -52,11 +52,11 @@ class PostgresNode:
 
     @property
     def programs(self) -> str:
-        """The folder of the server's programs."""
+        """The directory of the server's programs."""
         return self._settings.build.current(self.machine, "postgres").rpartition("/")[0]
 
     async def find_programs(self) -> None:
-        """Find the folder of the server's programs; raises MissingError."""
+        """Find the directory of the server's programs; raises MissingError."""
         packaged = await packaged_program(self.machine, "postgres")
         server = await self._settings.build.program(self.machine, packaged)
         await self.account.make_home()
@@ -86,7 +86,7 @@ class PostgresNode:
             f"CREATE ROLE acked LOGIN PASSWORD '{self._password}'",
             # Clients that gave up would otherwise queue behind a waiting commit until no connection is left.
             "ALTER ROLE acked SET lock_timeout = '3s'",
-            "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # the default outlasts a client's time-out
+            "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # the default outlasts a client's timeout
             CREATE_TABLE.format(table=TABLE),
             f"GRANT ALL ON {TABLE} TO acked",
         )
@@ -141,19 +141,19 @@ def address_of(machine: Machine, port: int) -> str:
     return f"hostaddr={machine.address} port={port} dbname=postgres {options}"
 
 
-async def initdb(account: ServiceAccount, programs: str, folder: str) -> None:
+async def initdb(account: ServiceAccount, programs: str, directory: str) -> None:
     """Create a cluster that nobody can log in to, without flushing it."""
     options = (f"--{option}" for option in (*INITDB_OPTIONS, "no-sync", "auth=reject"))
-    await account.run(f"{programs}/initdb", *options, folder)
+    await account.run(f"{programs}/initdb", *options, directory)
 
 
 async def prepare_cluster(
-    account: ServiceAccount, programs: str, folder: str, password: str, schema: Iterable[str]
+    account: ServiceAccount, programs: str, directory: str, password: str, schema: Iterable[str]
 ) -> None:
     """Give a new cluster this `schema` and this password of the superuser, without flushing it."""
-    await account.write(f"{folder}/pg_hba.conf", "\n".join(HBA))
+    await account.write(f"{directory}/pg_hba.conf", "\n".join(HBA))
     statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
-    single = ("--single", "-F", "-D", folder, "--exit_on_error=on", "postgres")
+    single = ("--single", "-F", "-D", directory, "--exit_on_error=on", "postgres")
     await account.run(f"{programs}/postgres", *single, stdin="\n".join(statements))
 
 

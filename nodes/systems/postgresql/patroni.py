@@ -20,6 +20,7 @@ from harness.api import (
     Deployment,
     Effect,
     Failover,
+    Fix,
     Machine,
     Mode,
     NamedProcesses,
@@ -27,7 +28,6 @@ from harness.api import (
     NodeStatus,
     OperationFailed,
     Procedure,
-    Remedy,
     Risk,
     Role,
     ServerSetting,
@@ -160,8 +160,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
     def risks(self) -> Iterator[Risk]:
         return patroni_configuration.risks(self._dynamic, self._settings.parameters.values, alone=self._alone)
 
-    def procedure(self, remedy: Remedy) -> Procedure:
-        return patroni_procedure(self._settings, remedy, chooses=self._chooses and not self._alone)
+    def procedure(self, fix: Fix) -> Procedure:
+        return patroni_procedure(self._settings, fix, chooses=self._chooses and not self._alone)
 
     async def setup(self, cluster: Cluster) -> None:
         require_users(self.name, cluster)

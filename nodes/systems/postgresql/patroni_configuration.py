@@ -223,7 +223,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             fault_scenarios=("stale-node-returns",),
             log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
-            remedy={f"{_OWN}check_timeline": True},
+            fix={f"{_OWN}check_timeline": True},
             source=f"{_MANUAL}#asynchronous-mode-durability",
         )
     if not alone and not own["synchronous_mode"]:
@@ -233,7 +233,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             fault_scenarios=_FAILOVERS,
             log="promoted self to leader",
             routine=True,
-            remedy={f"{_OWN}synchronous_mode": True, **strict},
+            fix={f"{_OWN}synchronous_mode": True, **strict},
             source=f"{_MANUAL}#asynchronous-mode-durability",
         )
     elif not alone and not own["synchronous_mode_strict"]:
@@ -243,7 +243,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             fault_scenarios=FAILOVERS,
             log='"synchronous_standby_names" removed',
             routine=True,
-            remedy=strict,
+            fix=strict,
             source=f"{_MANUAL}#synchronous-mode",
         )
     yield Risk(

@@ -30,7 +30,7 @@ _MODELS = {
 """The model of each isolation level (the manual, "Transaction Isolation")."""
 
 _TCP_S = 120.0
-"""Without a time-out of its own, a standby learns of a dead connection from TCP's next retransmission."""
+"""Without a timeout of its own, a standby learns of a dead connection from TCP's next retransmission."""
 
 _IDLE_FLUSH_S = 15.0
 """An idle primary flushes WAL without a commit only this often. Standbys get no WAL before its flush."""

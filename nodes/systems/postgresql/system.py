@@ -16,13 +16,13 @@ from psycopg import sql
 from harness.api import (
     Deployment,
     Failover,
+    Fix,
     Machine,
     Mode,
     NodeError,
     OperationFailed,
     Procedure,
     Process,
-    Remedy,
     ReplicaGroup,
     Risk,
     ServerSetting,
@@ -47,7 +47,7 @@ from nodes.systems.postgresql.configuration import (
 from nodes.systems.postgresql.fixes import postgresql_procedure
 from nodes.systems.postgresql.node import PostgresNode, initdb, packaged_program, prepare_cluster
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
-from nodes.systems.sql.account import EmptyFolders
+from nodes.systems.sql.account import EmptyDirectories
 from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, FailoverKind
 
@@ -56,7 +56,7 @@ _CHECKPOINT_BYTES = 114
 
 
 class PostgresServer(PostgresNode, BackedUpServer):
-    """Keeps its cluster in the folder `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
+    """Keeps its cluster in the directory `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
 
     _created = False
     _process: Process
@@ -149,7 +149,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         """Only a run's first cluster may be a copy. A later one needs a system identifier of its own."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
-            await EmptyFolders().make(self.account, "new", (self.programs,), initialize)
+            await EmptyDirectories().make(self.account, "new", (self.programs,), initialize)
         else:
             await initialize()
         self._created = True
@@ -157,7 +157,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.restore("new")  # this flushes, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
-        # No time-out covers the WAL receiver's handshake. Only a probe shows that the primary has lost its power
+        # No timeout covers the WAL receiver's handshake. Only a probe shows that the primary has lost its power
         # and restarted meanwhile. The high count leaves it to `wal_receiver_timeout` to end a silent connection.
         keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
         name = self._settings.standbys.assign(primary.name)[self.machine.name]
@@ -220,8 +220,8 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         yield from HAZARDS if self.contract().copies.count > 1 else ()
         yield UNSEEN
 
-    def procedure(self, remedy: Remedy) -> Procedure:
-        return postgresql_procedure(self._settings, remedy)
+    def procedure(self, fix: Fix) -> Procedure:
+        return postgresql_procedure(self._settings, fix)
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby."""

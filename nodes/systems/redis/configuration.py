@@ -1,6 +1,6 @@
 """What Acked knows of `redis.conf`: its syntax, the harmless directives, and how they lose writes.
 
-How an operator applies a remedy to running servers of Redis or Valkey.
+How an operator applies a fix to running servers of Redis or Valkey.
 
 A server that starts with `appendonly yes` ignores its snapshot. So the running server must write the append-only
 file first (the manual, "Redis persistence").
@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from harness.api import ConfigLine, Copy, Procedure, Remedy, Risk, UsageError
+from harness.api import ConfigLine, Copy, Fix, Procedure, Risk, UsageError
 from nodes.systems.configuration import (
     ALONE,
     FAILOVERS,
@@ -61,7 +61,7 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
 
 
 _RULES = {
-    **place_rules(folders="dir", address="bind"),
+    **place_rules(directories="dir", address="bind"),
     "cluster": Rule(
         names="cluster-enabled",
         values=ON,
@@ -179,7 +179,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
             routine=True,
-            remedy=flushed,
+            fix=flushed,
             source=persistence,
         )
     elif values["appendfsync"].lower() != "always":
@@ -190,7 +190,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             skips=(Copy.PRIMARY_DISK,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
             routine=True,
-            remedy={"parameters.appendfsync": "always"},
+            fix={"parameters.appendfsync": "always"},
             source=persistence,
         )
     effect = (
@@ -212,14 +212,14 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         yield Risk(
             setting="no-appendfsync-on-rewrite",
             effect="The server flushes nothing while it saves or rewrites. These runs write too little for that.",
-            remedy={"parameters.no-appendfsync-on-rewrite": "no"},
+            fix={"parameters.no-appendfsync-on-rewrite": "no"},
             source=f"{_MANUAL}config-file/",
         )
     if values["maxmemory"] != "0" and values["maxmemory-policy"].lower() != "noeviction":
         yield Risk(
             setting="maxmemory-policy",
             effect="A full server deletes keys. These runs do not aim to fill it.",
-            remedy={"parameters.maxmemory-policy": "noeviction"},
+            fix={"parameters.maxmemory-policy": "noeviction"},
             source="https://redis.io/docs/latest/develop/reference/eviction/",
         )
     if not is_on(values["replica-read-only"]):
@@ -260,9 +260,9 @@ _AFTERWARDS = {
 }
 
 
-def procedure(system: str, remedy: Remedy, *, renames: bool) -> Procedure:
+def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
     """Implement `ConfigurableSystem.procedure` for redis or valkey. A hardened server `renames` commands."""
-    values = parameters_of(remedy)
+    values = parameters_of(fix)
     commands = (f"CONFIG SET {name} {value}" for name, value in values.items())
     steps: list[tuple[str, ...]] = [
         (f"On every node, run in {system}-cli{_WITHOUT_CONFIG * renames}:", *commands)

@@ -28,14 +28,14 @@ return count
 
 
 class RedisServer:
-    """One server, with its data and its configuration file in `folder`."""
+    """One server, with its data and its configuration file in `directory`."""
 
     def __init__(self, machine: Machine, program: str, port: int, parameters: Parameters) -> None:
         self.machine = machine
         self.program = program
         self.port = port
-        self.folder = f"{machine.directory}/redis"
-        self._file = f"{self.folder}/redis.conf"
+        self.directory = f"{machine.directory}/redis"
+        self._file = f"{self.directory}/redis.conf"
         self._parameters = parameters
         self.password = parameters.written.get("requirepass", "")
 
@@ -59,7 +59,7 @@ class RedisServer:
 
     async def clone(self, primary: Machine) -> None:
         """Delete the data. The server fetches a full copy when it starts."""
-        await output_of(self.machine, "rm", "-rf", self.folder)
+        await output_of(self.machine, "rm", "-rf", self.directory)
         await self._configure(primary)
 
     async def position(self) -> int:
@@ -81,7 +81,7 @@ class RedisServer:
         await self.ask("FAILOVER", "TO", successor.address, self.port, "TIMEOUT", _HAND_OVER_MS)
         try:
             await until("the end of FAILOVER", ended, timeout_s=2 * _HAND_OVER_MS / 1000)
-        finally:  # the time-out of FAILOVER covers only its first step
+        finally:  # the timeout of FAILOVER covers only its first step
             with contextlib.suppress(NodeError):
                 await self.ask("FAILOVER", "ABORT")
         if (await self.info("replication"))["role"] == "master":
@@ -105,7 +105,7 @@ class RedisServer:
             "bind": self.machine.address,
             "port": str(self.port),
             "replica-announce-ip": self.machine.address,
-            "dir": quoted(self.folder),
+            "dir": quoted(self.directory),
             **dict.fromkeys(_PASSWORDS, quoted(self.password)),
         }
         if primary.name != self.machine.name:
@@ -142,7 +142,7 @@ class SentinelGroup:
     async def start(self, node: str) -> None:
         """Start both processes. A node with a blank disk is configured for the newest known primary."""
         server = self._servers[node]
-        machine, file = server.machine, f"{server.folder}/sentinel.conf"
+        machine, file = server.machine, f"{server.directory}/sentinel.conf"
         sentinel_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("sentinel")
         if await machine.exists(file):
             await server.restart()

@@ -12,11 +12,11 @@ from harness.api import (
     Contract,
     Deployment,
     Failover,
+    Fix,
     Machine,
     Mode,
     NodeStatus,
     Procedure,
-    Remedy,
     Risk,
     Role,
     ServerSetting,
@@ -50,7 +50,7 @@ class _Options(ReleaseOptions, frozen=True):
     ] = "manual"
     failover_after_s: FailoverAfter = FAILOVER_AFTER_S
     wait: Annotated[int, Meta(ge=0, description="WAIT for this many replicas after each write")] | None = None
-    wait_ms: Annotated[int, Meta(ge=0, description="the time-out of WAIT")] = 200
+    wait_ms: Annotated[int, Meta(ge=0, description="the timeout of WAIT")] = 200
     ignore_count: Annotated[bool, Meta(description="the client takes any count from WAIT for a success")] = (
         False
     )
@@ -199,9 +199,9 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         waits, sentinel = self._mode is not Mode.ASYNC, self._failover == "sentinel"
         return configuration.risks(self._parameters.values, waits=waits, sentinel=sentinel)
 
-    def procedure(self, remedy: Remedy) -> Procedure:
+    def procedure(self, fix: Fix) -> Procedure:
         files = self.config.configuration
-        return procedure(self.name, remedy, renames=files is not None and "rename-command" in files.left_out)
+        return procedure(self.name, fix, renames=files is not None and "rename-command" in files.left_out)
 
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Make `node` the primary. The servers never object, so `force` changes nothing."""

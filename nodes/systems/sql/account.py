@@ -1,12 +1,12 @@
 """Commands and files of the unprivileged user that a database server runs as.
 
-Initializes a server's data folder once, and copies it to the other nodes and runs. MySQL needs 12 s for one.
+Initializes a server's data directory once, and copies it to the other nodes and runs. MySQL needs 12 s for one.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, UserFolders, sharing
+from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, UserDirectories, sharing
 
 COMMAND_S = 120.0
 
@@ -16,7 +16,7 @@ _PART_BYTES = 3 << 20  # over SSH, a command's input and output may have 4 MB
 
 
 class ServiceAccount:
-    """A user on one machine. Commands run in `home`, the user's folder on the machine's disk.
+    """A user on one machine. Commands run in `home`, the user's directory on the machine's disk.
 
     A `rootless` machine has no other users. There a user namespace gives the machine's own user that name.
     """
@@ -29,13 +29,13 @@ class ServiceAccount:
         self._env = env
 
     async def make_home(self) -> None:
-        """Create `home` unless it exists. A lost disk takes the folder along, so call this before each start."""
+        """Create `home` unless it exists. A lost disk takes the directory along, so call this before each start."""
         if self.rootless:
             self.home = self.machine.directory
             return
-        if not isinstance(self.machine, UserFolders):
+        if not isinstance(self.machine, UserDirectories):
             raise MissingError(f"{self.machine.name} can't run a server as the user {self._user}")
-        self.home = await self.machine.folder_of(self._user)
+        self.home = await self.machine.directory_of(self._user)
 
     async def has(self, path: str) -> bool:
         """Return whether a path below `home` exists."""
@@ -46,7 +46,7 @@ class ServiceAccount:
         return (await self._output(argv, stdin.encode())).decode(errors="replace").strip()
 
     async def pack(self, path: str) -> bytes:
-        """Return a folder below `home` as an archive."""
+        """Return a directory below `home` as an archive."""
         await self.run("tar", "--create", "--use-compress-program=gzip -1", f"--file={_ARCHIVE}", path)
         parts: list[bytes] = []
         read = ("dd", f"if={_ARCHIVE}", f"bs={_PART_BYTES}", "iflag=fullblock", "count=1")
@@ -56,7 +56,7 @@ class ServiceAccount:
         return b"".join(parts)
 
     async def unpack(self, archive: bytes) -> None:
-        """Put a folder that `pack` has returned below `home`, without flushing it."""
+        """Put a directory that `pack` has returned below `home`, without flushing it."""
         for start in range(0, len(archive), _PART_BYTES):
             write = ("dd", f"of={_ARCHIVE}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
             await self._output(write, archive[start : start + _PART_BYTES])
@@ -107,8 +107,8 @@ class ServiceAccount:
         return [*user, "env", f"--chdir={self.home}", f"HOME={self.home}", *argv]
 
 
-class EmptyFolders:
-    """The archives of new data folders. The servers of a run share one of these."""
+class EmptyDirectories:
+    """The archives of new data directories. The servers of a run share one of these."""
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -117,19 +117,19 @@ class EmptyFolders:
     async def make(
         self,
         account: ServiceAccount,
-        folder: str,
+        directory: str,
         recipe: Sequence[str],
         initialize: Callable[[], Awaitable[object]],
     ) -> None:
-        """Make `folder` in the account's home, by `initialize` or as a copy. Raises NodeError.
+        """Make `directory` in the account's home, by `initialize` or as a copy. Raises NodeError.
 
-        The `recipe` has all that shapes the folder: the server's version, its options and the schema.
+        The `recipe` has all that shapes the directory: the server's version, its options and the schema.
         """
         # What a remote host has made must never reach a server on this host.
-        key = repr((type(account.machine), folder, *recipe))
+        key = repr((type(account.machine), directory, *recipe))
         async with self._lock:
             if not (archive := self._archives.get(key) or sharing.recall(key)):
                 await initialize()
-                self._archives[key] = sharing.keep(key, await account.pack(folder))
+                self._archives[key] = sharing.keep(key, await account.pack(directory))
                 return
         await account.unpack(archive)

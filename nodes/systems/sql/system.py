@@ -25,7 +25,7 @@ from harness.api import (
     ReplicaGroup,
     ReplicatedServer,
     Role,
-    UserFolders,
+    UserDirectories,
     sharing,
     together,
 )
@@ -47,7 +47,7 @@ class SqlSettings:
 
 def require_users(system: str, cluster: Cluster) -> None:
     """Raise MissingError unless the machines can run a server as another user."""
-    if reason := cluster.missing.get(UserFolders.__name__):
+    if reason := cluster.missing.get(UserDirectories.__name__):
         raise MissingError(f"{system} runs as a user of its own: {reason}")
 
 

@@ -1,4 +1,4 @@
-"""Serves the lists in the SQLite database of the working folder. It knows nothing of replication.
+"""Serves the lists in the SQLite database of the working directory. It knows nothing of replication.
 
     python -m nodes.systems.sqlite.server serve ADDRESS PORT JOURNAL SYNCHRONOUS
     python -m nodes.systems.sqlite.server check

@@ -98,12 +98,12 @@ class Sqlite:
     async def home(self, machine: Machine) -> str:
         return machine.directory
 
-    async def initialise(self, machine: Machine, folder: str) -> None:
+    async def initialise(self, machine: Machine, directory: str) -> None:
         """Do nothing: the server creates its database."""
 
-    def command(self, machine: Machine, folder: str) -> list[str]:
+    def command(self, machine: Machine, directory: str) -> list[str]:
         pragmas = self._options.journal, self._options.synchronous
-        return [*self._program(machine, folder), "serve", machine.address, str(self._port), *pragmas]
+        return [*self._program(machine, directory), "serve", machine.address, str(self._port), *pragmas]
 
     def client(self, machine: Machine) -> SqliteClient:
         return SqliteClient(machine, self._port)
@@ -118,13 +118,13 @@ class Sqlite:
         finally:
             await client.close()
 
-    async def inspect(self, machine: Machine, folder: str) -> Inspection:
-        found = await output_of(machine, *self._program(machine, folder), "check")
+    async def inspect(self, machine: Machine, directory: str) -> Inspection:
+        found = await output_of(machine, *self._program(machine, directory), "check")
         return Inspection(by="integrity_check", damage=tuple(found.decode(errors="replace").splitlines()))
 
-    def _program(self, machine: Machine, folder: str) -> list[str]:
+    def _program(self, machine: Machine, directory: str) -> list[str]:
         argv, env = own_code.command(machine, self._code, "nodes.systems.sqlite.server")
-        return ["env", f"--chdir={folder}", *map("=".join, env.items()), *argv]
+        return ["env", f"--chdir={directory}", *map("=".join, env.items()), *argv]
 
 
 class SqliteSystem(System):

@@ -1,6 +1,6 @@
 import pytest
 
-from checkers.consistency.convergence import STORIES, Convergence
+from checkers.consistency.convergence import EXPLANATIONS, Convergence
 from harness.history.history import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, mixed_script, result_text
@@ -25,7 +25,7 @@ SAME = {"list-0": [1, 2], "set-0": [4, 5], "put-0": 7, "counter-0": 9, "gone": N
 def test_nodes_with_equal_contents_agree():
     result = check(with_final_reads(dict.fromkeys(NODES, SAME)))
     assert result.verdict is Verdict.PASSED
-    assert result.figures == {"keys": 5, "differing": 0}
+    assert result.statistics == {"keys": 5, "differing": 0}
     assert result.summary == "n1, n2, n3 agree on 5 keys"
 
 
@@ -152,13 +152,13 @@ def test_nodes_that_are_expected_not_to_recover_are_not_compared():
 
 
 def test_many_differing_keys_are_counted():
-    keys = {f"put-{i}": i for i in range(STORIES + 4)}
+    keys = {f"put-{i}": i for i in range(EXPLANATIONS + 4)}
     script = Script()
     for node in NODES:
         script.final(node, keys if node != "n3" else dict.fromkeys(keys))
     result = check(script)
-    assert result.figures["differing"] == STORIES + 4
-    assert len(result.findings) == STORIES + 1
+    assert result.statistics["differing"] == EXPLANATIONS + 4
+    assert len(result.findings) == EXPLANATIONS + 1
     assert result.summary == "the nodes differ in 14 of 14 keys"
     assert result.findings[-1].title == "the nodes differ in 4 more keys"
 

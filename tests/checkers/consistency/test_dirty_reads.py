@@ -1,8 +1,8 @@
 import pytest
 
 from checkers.consistency.dirty_reads import DirtyReads
-from checkers.durability.lost_writes import STORIES
-from harness.api.contract import Failover, Mode, Promise, Visibility
+from checkers.durability.lost_writes import EXPLANATIONS
+from harness.api.contract import Failover, Guarantee, Mode, Visibility
 from harness.api.events import Cause
 from harness.api.observer import StatusSample
 from harness.api.system import Role
@@ -11,8 +11,8 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, ms, result_text
 
 
-def check(script, survivor="n2"):
-    return DirtyReads().check(script.run(survivor))
+def check(script, final_primary="n2"):
+    return DirtyReads().check(script.run(final_primary))
 
 
 def dirty_read_run(mode=Mode.QUORUM, *, outcome=Outcome.INFO, on=("n1",), cause=Cause.ELECTION, **settings):
@@ -41,7 +41,7 @@ def test_a_value_that_was_read_and_survived_is_no_dirty_read():
     script.final("n1", {"list-0": [0, 1]})
     result = check(script, "n1")
     assert result.verdict is Verdict.PASSED
-    assert result.figures["dirty_reads"] == 0
+    assert result.statistics["dirty_reads"] == 0
     assert result.summary == "every value that a read showed survived"
 
 
@@ -60,7 +60,7 @@ def test_a_readable_value_may_not_vanish_if_its_loss_is_forbidden():
         result = check(dirty_read_run(outcome=outcome, on=NODES))
         assert result.verdict is Verdict.FAILED
         assert result.summary == "reads showed 1 element that did not last: 1 forbidden"
-        assert result.figures["dirty_reads"] == result.figures["forbidden"] == 1
+        assert result.statistics["dirty_reads"] == result.statistics["forbidden"] == 1
         assert "list-0=1 was read and then lost: forbidden" in result_text(result)
         assert "0.251 s: read on n1 by process 0" in result_text(result)
 
@@ -69,7 +69,7 @@ def test_a_readable_value_may_vanish_if_its_loss_is_permitted():
     for outcome in (Outcome.OK, Outcome.INFO):
         result = check(dirty_read_run(Mode.ASYNC, outcome=outcome))
         assert result.verdict is Verdict.PASSED
-        assert result.figures["dirty_reads"] == result.figures["permitted"] == 1
+        assert result.statistics["dirty_reads"] == result.statistics["permitted"] == 1
 
 
 def test_async_may_not_take_back_what_it_showed_without_a_failover():
@@ -78,18 +78,18 @@ def test_async_may_not_take_back_what_it_showed_without_a_failover():
 
 def test_an_operator_may_promote_a_node_that_lacks_an_unacknowledged_write():
     script = dirty_read_run(cause=Cause.OPERATOR)
-    assert check(script).figures["permitted"] == 1
-    script.episode("kill", "n2", at=300, until=400)
+    assert check(script).statistics["permitted"] == 1
+    script.injection("kill", "n2", at=300, until=400)
     assert check(script).verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_promoted_node_may_show_a_write_that_only_it_holds():
     script = Script(Mode.SEMI_SYNC, failover=Failover.MANUAL)
     script.bootstrap()
-    script.episode("kill", "n2", "n3", at=100, until=900)
+    script.injection("kill", "n2", "n3", at=100, until=900)
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     script.op("get", "list-0", at=400, value=[1], node="n1")
-    script.episode("disk-loss", "n1", at=500, until=900)
+    script.injection("disk-loss", "n1", at=500, until=900)
     script.elected("n2", 3, at=1000, cause=Cause.OPERATOR)
     script.final("n2", {"list-0": []})
     assert check(script).verdict is Verdict.FAILED
@@ -97,7 +97,7 @@ def test_a_promoted_node_may_show_a_write_that_only_it_holds():
     assert check(script).verdict is Verdict.PASSED
 
 
-def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", promotion="n2"):
+def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, final_primary="n2", promotion="n2"):
     """Write 1 is called and read at 400 ms, after the operator promoted a node at 300 ms, and is lost."""
     script = Script(mode, failover=failover)
     script.bootstrap()
@@ -105,43 +105,43 @@ def after_promotion(mode, *, shown_by, failover=Failover.MANUAL, survivor="n2", 
     script.elected(promotion, 2, at=300, log=(1, 1), cause=Cause.OPERATOR)
     script.op("append", "list-0", 1, at=400, outcome=Outcome.INFO)
     script.op("get", "list-0", at=420, value=[0, 1], node=shown_by)
-    script.final(survivor, {"list-0": [0]})
-    return check(script, survivor)
+    script.final(final_primary, {"list-0": [0]})
+    return check(script, final_primary)
 
 
 def test_a_primary_unaware_of_its_successor_may_show_a_write_that_is_lost():
     for shown_by in ("n1", "n3", None):
-        assert after_promotion(Mode.ASYNC, shown_by=shown_by).figures["permitted"] == 1
-        assert after_promotion(Mode.SEMI_SYNC, shown_by=shown_by).figures["permitted"] == 1
-        assert after_promotion(Mode.SYNC, shown_by=shown_by).figures["forbidden"] == 1
+        assert after_promotion(Mode.ASYNC, shown_by=shown_by).statistics["permitted"] == 1
+        assert after_promotion(Mode.SEMI_SYNC, shown_by=shown_by).statistics["permitted"] == 1
+        assert after_promotion(Mode.SYNC, shown_by=shown_by).statistics["forbidden"] == 1
 
 
 def test_a_former_primary_with_a_lease_may_not_show_a_write_that_is_lost():
     for mode in (Mode.ASYNC, Mode.SEMI_SYNC):
         result = after_promotion(mode, shown_by="n1", failover=Failover.AUTOMATIC)
-        assert result.figures["forbidden"] == 1
+        assert result.statistics["forbidden"] == 1
 
 
 def test_a_node_may_not_lose_a_value_that_it_showed_after_its_promotion():
     for mode in (Mode.ASYNC, Mode.SEMI_SYNC):
-        assert after_promotion(mode, shown_by="n2").figures["forbidden"] == 1
+        assert after_promotion(mode, shown_by="n2").statistics["forbidden"] == 1
 
 
 def test_a_surviving_primary_may_not_lose_a_value_that_it_showed():
     for mode in (Mode.ASYNC, Mode.SEMI_SYNC):
-        assert after_promotion(mode, shown_by="n1", survivor="n1").figures["forbidden"] == 1
+        assert after_promotion(mode, shown_by="n1", final_primary="n1").statistics["forbidden"] == 1
 
 
 def test_promoting_the_current_primary_excuses_no_later_dirty_read():
     for shown_by in ("n3", None):
-        result = after_promotion(Mode.ASYNC, shown_by=shown_by, promotion="n1", survivor="n1")
-        assert result.figures["forbidden"] == 1
+        result = after_promotion(Mode.ASYNC, shown_by=shown_by, promotion="n1", final_primary="n1")
+        assert result.statistics["forbidden"] == 1
 
 
 def test_dirty_reads_are_counted_but_allowed_if_writes_are_visible_on_apply():
     result = check(dirty_read_run(visibility=Visibility.ON_APPLY))
     assert result.verdict is Verdict.PASSED
-    assert result.figures["dirty_reads"] == 1
+    assert result.statistics["dirty_reads"] == 1
 
 
 def test_a_degraded_write_of_unknown_outcome_may_vanish_with_one_disk():
@@ -151,7 +151,7 @@ def test_a_degraded_write_of_unknown_outcome_may_vanish_with_one_disk():
             from harness.api.events import Degraded
 
             script.events.append(Degraded(node="n1", at_ns=150_000_000, epoch=1, in_sync=("n1",)))
-        script.episode("disk-loss", "n1", at=300, until=400)
+        script.injection("disk-loss", "n1", at=300, until=400)
         assert check(script).verdict is verdict
 
 
@@ -162,11 +162,11 @@ def test_reads_of_other_nodes_after_the_end_show_no_dirty_reads():
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     script.final("n3", {"list-0": [0, 1]})
     script.final("n1", {"list-0": [0]})
-    assert check(script, "n1").figures["dirty_reads"] == 0
+    assert check(script, "n1").statistics["dirty_reads"] == 0
 
 
 def test_a_refused_write_is_not_counted_as_a_dirty_read():
-    assert check(dirty_read_run(outcome=Outcome.FAIL)).figures["dirty_reads"] == 0
+    assert check(dirty_read_run(outcome=Outcome.FAIL)).statistics["dirty_reads"] == 0
 
 
 def test_dirty_reads_are_inconclusive_without_a_final_state_unless_none_is_expected():
@@ -186,7 +186,7 @@ def test_many_dirty_reads_are_counted():
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
     result = check(script)
-    assert len(result.findings) == STORIES + 1
+    assert len(result.findings) == EXPLANATIONS + 1
     assert result.findings[-1].title == "8 more: read and then lost, permitted"
 
 
@@ -198,7 +198,7 @@ def test_a_run_without_reads_is_not_judged():
 
 
 def shown_early(
-    *reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, peek=False, promise=None, others=(), **settings
+    *reads, roles=(Role.REPLICA, Role.REPLICA), eager=True, peek=False, guarantee=None, others=(), **settings
 ):
     """Reads on n2 show write 1, which is never acknowledged and is lost. `roles` are n2's around the reads."""
     script = Script(Mode.SYNC, reports=False, **settings)
@@ -212,7 +212,7 @@ def shown_early(
         script.op(f, *args, at=250 + 10 * place, value=value, node="n2")
     script.final("n3", {"list-0": [0]})
     samples = [StatusSample(at_ns=ms(200 + 250 * n), node="n2", role=role) for n, role in enumerate(roles)]
-    return DirtyReads().check(script.run("n3", statuses=[*others, *samples], promise=promise))
+    return DirtyReads().check(script.run("n3", statuses=[*others, *samples], guarantee=guarantee))
 
 
 def test_an_eager_replica_may_show_a_write_that_still_waits():
@@ -235,7 +235,7 @@ def test_the_finding_names_eager_peek_only_where_that_cures_it():
 
     assert advised("peek")
     assert shown_early("peek", roles=[Role.PRIMARY] * 2, eager=False, peek=True).verdict is Verdict.PASSED
-    assert not advised("peek", promise=Promise.READS_LAST)
+    assert not advised("peek", guarantee=Guarantee.READS_LAST)
     for other in ("get", "get_within"):
         assert not advised("peek", other)
         assert shown_early("peek", other, eager=False, peek=True).verdict is Verdict.FAILED
@@ -261,6 +261,8 @@ def test_a_named_node_is_the_primary_if_it_says_so_before_and_after_the_read(rol
 
 
 @pytest.mark.parametrize("visibility", list(Visibility))
-def test_a_scenario_may_promise_that_reads_last(visibility):
-    assert shown_early("peek", visibility=visibility, promise=Promise.NO_LOSS).verdict is Verdict.PASSED
-    assert shown_early("peek", visibility=visibility, promise=Promise.READS_LAST).verdict is Verdict.FAILED
+def test_a_scenario_may_guarantee_that_reads_last(visibility):
+    assert shown_early("peek", visibility=visibility, guarantee=Guarantee.NO_LOSS).verdict is Verdict.PASSED
+    assert (
+        shown_early("peek", visibility=visibility, guarantee=Guarantee.READS_LAST).verdict is Verdict.FAILED
+    )

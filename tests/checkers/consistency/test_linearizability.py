@@ -120,7 +120,7 @@ def test_keys_that_no_model_knows_and_keys_that_nobody_read_are_left_out():
     made.op("get", "x", at=5, value=9)
     made.op("append", "y", 1, at=7)
     result = check_linearizable(made)
-    assert result.verdict is Verdict.PASSED and "not judged" in result.summary
+    assert result.verdict is Verdict.PASSED and "not applicable" in result.summary
 
 
 def test_an_operation_that_no_model_knows_stops_the_judging_unless_it_failed():
@@ -134,18 +134,18 @@ def test_an_operation_that_no_model_knows_stops_the_judging_unless_it_failed():
 
 def test_a_stale_read_is_a_violation_only_where_reads_must_be_linearizable():
     assert check_linearizable(stale()).verdict is Verdict.FAILED
-    assert "not judged" in check_linearizable(stale(), recovered=False, recovery_expected=False).summary
+    assert "not applicable" in check_linearizable(stale(), recovered=False, recovery_expected=False).summary
     destroyed, degraded, chosen = stale(), stale(), stale()
-    destroyed.episode("disk-loss", "n2", at=2, until=4)
+    destroyed.injection("disk-loss", "n2", at=2, until=4)
     degraded.op("append", "list-0", 3, at=7, degraded=True)
-    chosen.episode("promote", "n2", at=2, until=4)
+    chosen.injection("promote", "n2", at=2, until=4)
     for made, excuse in (
-        (stale(Mode.ASYNC), "the contract does not promise linearizable reads"),
+        (stale(Mode.ASYNC), "the contract does not guarantee linearizable reads"),
         (destroyed, "copies were destroyed"),
         (degraded, "there were degraded acknowledgements"),
         (chosen, "an operator promoted a node"),
     ):
-        assert check_linearizable(made).summary == f"not judged: {excuse}"
+        assert check_linearizable(made).summary == f"not applicable: {excuse}"
 
 
 @pytest.mark.parametrize("f", ["append", "add"])
@@ -196,7 +196,7 @@ def test_the_last_finding_stands_for_the_keys_that_get_none():
         made.op("get", f"put-{number}", at=5, value=None)
     result = check_linearizable(made)
     assert [each.diagnosis.consequence[0] for each in result.findings] == [1] * (MAX_FINDINGS - 1) + [3]
-    assert result.figures["failed"] == MAX_FINDINGS + 2
+    assert result.statistics["failed"] == MAX_FINDINGS + 2
 
 
 def add_hard_register(made: Script) -> Script:
@@ -222,8 +222,8 @@ def test_a_key_that_exceeds_a_limit_is_inconclusive_and_hides_no_violation(limit
     for value in range(20):
         made.op("append", "list-0", value, at=300 + 2 * value)
     made.op("get", "list-0", at=400, value=[])
-    failed, undecided = check_linearizable(made, limits=limits).findings
-    assert (failed.verdict, undecided.title) == (Verdict.FAILED, reason)
+    failed, inconclusive_result = check_linearizable(made, limits=limits).findings
+    assert (failed.verdict, inconclusive_result.title) == (Verdict.FAILED, reason)
     assert len(failed.lines) <= MAX_LISTED + 2
 
 
@@ -232,5 +232,8 @@ def test_a_key_that_exhausts_the_memory_hides_no_violation(monkeypatch):
         raise MemoryError
 
     monkeypatch.setattr(RegisterModel, "step", step)
-    failed, undecided = check_linearizable(add_hard_register(stale())).findings
-    assert (failed.verdict, undecided.title) == (Verdict.FAILED, "no verdict within the available memory")
+    failed, inconclusive_result = check_linearizable(add_hard_register(stale())).findings
+    assert (failed.verdict, inconclusive_result.title) == (
+        Verdict.FAILED,
+        "no verdict within the available memory",
+    )

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from checkers.consistency.liveness import Liveness
 from harness.api.contract import Failover, Mode
 from harness.api.events import Cause, Damaged, Elected, Started, SteppedDown, Waiting
-from harness.api.injection import Episode
-from harness.api.machine import Death
+from harness.api.injection import Injection
+from harness.api.machine import UnexpectedExit
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import SHOWN, STOPPED, Script, effects
 
@@ -20,8 +20,8 @@ WAITS = Waiting(node="n3", at_ns=10, epoch=1, reason="waits for a majority")
 DAMAGED = Damaged(node="n3", at_ns=10, reason="entries are missing")
 
 
-def episode(number: int, fault: str, *targets: str, healed: bool = True) -> Episode:
-    return Episode(
+def injection(number: int, fault: str, *targets: str, healed: bool = True) -> Injection:
+    return Injection(
         id=number,
         fault=fault,
         effects=effects(fault),
@@ -35,60 +35,60 @@ def episode(number: int, fault: str, *targets: str, healed: bool = True) -> Epis
     )
 
 
-def judge(script, *, recovered, settled=False, survivor=None, expected=True, **fields):
+def judge(script, *, recovered, settled=False, final_primary=None, expected=True, **fields):
     run = replace(
-        script.run(survivor), recovered=recovered, settled=settled, recovery_expected=expected, **fields
+        script.run(final_primary), recovered=recovered, settled=settled, recovery_expected=expected, **fields
     )
     return Liveness().check(run)
 
 
-def after(*episodes, mode=Mode.QUORUM, nodes=("n1", "n2", "n3"), **settings):
+def after(*injections, mode=Mode.QUORUM, nodes=("n1", "n2", "n3"), **settings):
     script = Script(mode, nodes, **settings)
-    script.episodes.extend(episodes)
+    script.injections.extend(injections)
     return script
 
 
 def test_a_cluster_that_recovers_passes():
-    result = judge(after(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n2")
+    result = judge(after(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n2")
     assert result.verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_cluster_that_stays_down_after_a_kill_is_a_violation(mode):
-    result = judge(after(episode(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
+    result = judge(after(injection(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
     assert result.verdict is Verdict.FAILED
     assert result.summary == "no write was acknowledged within 20 s after the faults were healed"
     assert result.findings[0].lines == ("kill of n1, n2, n3: healed",)
 
 
 def test_nodes_must_agree_in_the_end():
-    script = after(episode(0, "partition", "n1"))
-    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.FAILED
+    script = after(injection(0, "partition", "n1"))
+    assert judge(script, recovered=True, final_primary="n1").verdict is Verdict.FAILED
 
 
 def test_liveness_is_inconclusive_if_the_clients_table_is_gone():
-    result = judge(after(episode(0, "power-cut", "n1")), recovered=False, survivor="n1")
+    result = judge(after(injection(0, "power-cut", "n1")), recovered=False, final_primary="n1")
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the table or key that clients write to is gone" in result.summary
 
 
-def test_liveness_is_inconclusive_if_writes_recovered_but_no_survivor_is_known():
-    script = after(episode(0, "partition", "n1"))
+def test_liveness_is_inconclusive_if_writes_recovered_but_no_final_primary_is_known():
+    script = after(injection(0, "partition", "n1"))
     assert judge(script, recovered=True).verdict is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
-    script = after(episode(0, fault, "n2"))
-    assert judge(script, recovered=True, survivor="n1").verdict is Verdict.PASSED
+    script = after(injection(0, fault, "n2"))
+    assert judge(script, recovered=True, final_primary="n1").verdict is Verdict.PASSED
     assert judge(script, recovered=False).verdict is Verdict.FAILED, "two of three are enough"
 
 
 @pytest.mark.parametrize("mode", [Mode.SYNC, Mode.HYBRID])
 def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
-    struck = after(episode(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
+    struck = after(injection(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
     assert judge(struck, recovered=False).verdict is Verdict.PASSED
-    struck = after(episode(0, "kill", "n1"), mode=mode, nodes=FIVE)
+    struck = after(injection(0, "kill", "n1"), mode=mode, nodes=FIVE)
     assert judge(struck, recovered=False).verdict is Verdict.FAILED
 
 
@@ -97,7 +97,7 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
         after().run(None),
         recovered=False,
         settled=False,
-        deaths=(Death(node="n2", process="store", at_ns=5, status=-9),),
+        unexpected_exits=(UnexpectedExit(node="n2", process="store", at_ns=5, status=-9),),
     )
     result = Liveness().check(run)
     assert result.verdict is Verdict.INCONCLUSIVE
@@ -115,19 +115,31 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
     ],
 )
 def test_in_a_simulation_a_process_that_exits_is_blamed_unless_a_fault_explains_it(status, faults, verdict):
-    script = after(*(episode(number, fault, "n2") for number, fault in enumerate(faults)))
-    death = Death(node="n2", process="store", at_ns=5, status=status, last_line="AssertionError")
-    result = judge(script, recovered=True, survivor="n1", deaths=(death,), strangers=False)
+    script = after(*(injection(number, fault, "n2") for number, fault in enumerate(faults)))
+    unexpected_exit = UnexpectedExit(
+        node="n2", process="store", at_ns=5, status=status, last_line="AssertionError"
+    )
+    result = judge(
+        script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,), strangers=False
+    )
     assert result.verdict is verdict
     assert "not all nodes recovered: store on n2" in result.summary
-    assert judge(script, recovered=True, survivor="n1", deaths=(death,)).verdict is Verdict.INCONCLUSIVE
+    assert (
+        judge(script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,)).verdict
+        is Verdict.INCONCLUSIVE
+    )
 
 
 def test_a_process_that_exits_is_blamed_even_if_the_cluster_could_not_recover():
-    death = Death(node="n2", process="store", at_ns=5, status=1, last_line="AssertionError")
-    script = after(episode(0, "kill", "n2"), failover=Failover.MANUAL)
-    assert judge(script, recovered=False, deaths=(death,), strangers=False).verdict is Verdict.FAILED
-    excused = judge(script, recovered=False, deaths=(death,))
+    unexpected_exit = UnexpectedExit(
+        node="n2", process="store", at_ns=5, status=1, last_line="AssertionError"
+    )
+    script = after(injection(0, "kill", "n2"), failover=Failover.MANUAL)
+    assert (
+        judge(script, recovered=False, unexpected_exits=(unexpected_exit,), strangers=False).verdict
+        is Verdict.FAILED
+    )
+    excused = judge(script, recovered=False, unexpected_exits=(unexpected_exit,))
     assert excused.summary == "not expected to recover: only an operator makes a primary"
 
 
@@ -139,11 +151,11 @@ def test_liveness_is_inconclusive_if_recovery_was_not_tried():
     "script",
     [
         after(failover=Failover.MANUAL),
-        after(episode(0, "kill", "n1", healed=False)),
-        after(episode(0, "disk-loss", "n1"), episode(1, "disk-loss", "n2")),
-        after(episode(0, "disk-loss", "n1"), mode=Mode.SYNC, degrades=True),
-        after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.HYBRID, nodes=FIVE),
-        after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE),
+        after(injection(0, "kill", "n1", healed=False)),
+        after(injection(0, "disk-loss", "n1"), injection(1, "disk-loss", "n2")),
+        after(injection(0, "disk-loss", "n1"), mode=Mode.SYNC, degrades=True),
+        after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.HYBRID, nodes=FIVE),
+        after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE),
     ],
 )
 def test_a_cluster_that_may_stay_down_is_excused(script):
@@ -154,22 +166,22 @@ def test_a_cluster_that_may_stay_down_is_excused(script):
 
 
 def test_a_cluster_may_stay_down_if_the_scenario_expects_no_recovery():
-    assert judge(after(episode(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.PASSED
+    assert judge(after(injection(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
 def test_any_two_of_five_disks_may_be_lost_and_no_third(mode):
     for lost in combinations(FIVE, 2):
-        script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
+        script = after(injection(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
         assert judge(script, recovered=False).verdict is Verdict.FAILED
     for lost in combinations(FIVE, 3):
-        script = after(episode(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
+        script = after(injection(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
         script.events.append(WAITS)
         assert judge(script, recovered=False).verdict is Verdict.PASSED
 
 
 def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
-    script = after(episode(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE, k=2)
+    script = after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE, k=2)
     assert judge(script, recovered=False).verdict is Verdict.FAILED
 
 
@@ -189,7 +201,7 @@ def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lo
     script.stored("n1", (1, 1), at=0)
     for number, (fault, targets) in enumerate([("disk-loss", wiped), ("power-cut", powerless)]):
         if targets:
-            script.episodes.append(episode(number, fault, *targets))
+            script.injections.append(injection(number, fault, *targets))
     script.events.append(WAITS)
     assert judge(script, recovered=False).verdict is verdict
     # Nobody need know of a primary that crashed before its first entry.
@@ -198,8 +210,8 @@ def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lo
 
 
 def test_a_cluster_must_end_its_degrading():
-    script = after(episode(0, "kill", "n2"), mode=Mode.SYNC, degrades=True)
-    came_back = {"recovered": True, "settled": True, "survivor": "n1"}
+    script = after(injection(0, "kill", "n2"), mode=Mode.SYNC, degrades=True)
+    came_back = {"recovered": True, "settled": True, "final_primary": "n1"}
     assert judge(script, **came_back, protected=True).verdict is Verdict.PASSED
     assert judge(script, **came_back, protected=None).verdict is Verdict.PASSED
     result = judge(script, **came_back, protected=False, recovery_s=7)
@@ -212,26 +224,26 @@ def test_a_cluster_must_end_its_degrading():
 
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot"])
 def test_a_cluster_with_a_lost_or_faulty_disk_may_stay_degraded(fault):
-    script = after(episode(0, fault, "n2"), mode=Mode.SYNC, degrades=True)
-    result = judge(script, recovered=True, settled=True, survivor="n1", protected=False)
+    script = after(injection(0, fault, "n2"), mode=Mode.SYNC, degrades=True)
+    result = judge(script, recovered=True, settled=True, final_primary="n1", protected=False)
     assert result.verdict is Verdict.PASSED
 
 
-def with_rescue(*episodes, compared=("n1", "n2", "n3"), **settings):
+def with_rescue(*injections, compared=("n1", "n2", "n3"), **settings):
     """A run in which an operator had to promote n3 after these faults."""
-    script = after(*episodes, **settings)
+    script = after(*injections, **settings)
     script.events.append(WAITS)
     script.rescue("n3", compared)
     script.elected("n3", 9, at=STOPPED + 11, cause=Cause.OPERATOR)
     return script
 
 
-TWO_DISKS = (episode(0, "disk-loss", "n1"), episode(1, "disk-loss", "n2"))
+TWO_DISKS = (injection(0, "disk-loss", "n1"), injection(1, "disk-loss", "n2"))
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
-    result = judge(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, survivor="n3")
+    result = judge(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
     assert result.summary == (
         "too few members are sure to have kept their disks: faults struck those of n1, n2; "
@@ -240,8 +252,8 @@ def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
 
 
 def test_under_manual_failover_an_operator_may_always_help():
-    script = with_rescue(episode(0, "kill", "n1"), failover=Failover.MANUAL)
-    result = judge(script, recovered=True, settled=True, survivor="n3")
+    script = with_rescue(injection(0, "kill", "n1"), failover=Failover.MANUAL)
+    result = judge(script, recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
 
@@ -250,12 +262,12 @@ def test_under_manual_failover_an_operator_may_always_help():
     ("fault", "verdict"), [("kill", Verdict.INCONCLUSIVE), ("disk-loss", Verdict.PASSED)]
 )
 def test_no_run_passes_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
-    script = with_rescue(episode(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
-    assert judge(script, recovered=True, settled=True, survivor="n3").verdict is verdict
+    script = with_rescue(injection(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
+    assert judge(script, recovered=True, settled=True, final_primary="n3").verdict is verdict
 
 
 def test_an_operator_does_not_hide_that_nobody_was_elected():
-    result = judge(with_rescue(episode(0, "kill", "n1")), recovered=True, settled=True, survivor="n3")
+    result = judge(with_rescue(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged within 20 s" in result.summary
 
@@ -263,14 +275,14 @@ def test_an_operator_does_not_hide_that_nobody_was_elected():
 def test_an_operator_does_not_hide_that_no_node_reported_waiting():
     script = with_rescue(*TWO_DISKS)
     script.events.remove(WAITS)
-    result = judge(script, recovered=True, settled=True, survivor="n3")
+    result = judge(script, recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.FAILED
     assert result.summary.startswith("no node says that it waits")
 
 
 def test_a_cluster_that_an_operator_fails_to_recover_is_inconclusive():
     assert judge(with_rescue(*TWO_DISKS), recovered=False).verdict is Verdict.INCONCLUSIVE
-    assert judge(with_rescue(*TWO_DISKS), recovered=True, survivor="n3").verdict is Verdict.INCONCLUSIVE
+    assert judge(with_rescue(*TWO_DISKS), recovered=True, final_primary="n3").verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
@@ -283,7 +295,7 @@ def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
 
 
 def too_few_disks(*events):
-    script = after(episode(0, "disk-loss", "n1"), episode(8, "disk-loss", "n2"))
+    script = after(injection(0, "disk-loss", "n1"), injection(8, "disk-loss", "n2"))
     script.events.extend(events)
     return script
 
@@ -309,7 +321,7 @@ def test_a_missing_waiting_report_is_blamed_only_if_a_node_could_have_made_it():
     assert judge(too_few_disks(), recovered=None).verdict is Verdict.PASSED
     assert judge(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.PASSED
     assert judge(too_few_disks(), recovered=False, reports=False).verdict is Verdict.PASSED
-    nobody = after(episode(0, "disk-loss", "n1", "n2", "n3"))
+    nobody = after(injection(0, "disk-loss", "n1", "n2", "n3"))
     assert judge(nobody, recovered=False).verdict is Verdict.PASSED
 
 
@@ -328,11 +340,11 @@ def script_with_timeouts(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="par
     """A run whose servers have timeouts, with one fault."""
     script = after(mode=Mode.SEMI_SYNC, failover=failover)
     script.contract = script.contract.with_failover(reconnect_s=reconnect_s)
-    script.episode(fault, "n1", at=cut_ms[0], until=cut_ms[1])
+    script.injection(fault, "n1", at=cut_ms[0], until=cut_ms[1])
     return script
 
 
-STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True, "survivor": "n1"})
+STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True, "final_primary": "n1"})
 
 
 @pytest.mark.parametrize("standstill", STANDSTILLS)
@@ -372,4 +384,4 @@ def test_replicas_that_still_catch_up_are_inconclusive(failover, standstill):
 
 
 def test_a_system_without_offsets_is_not_accused_of_lag():
-    assert judge(after(), recovered=True, survivor="n1", settled=None).verdict is Verdict.PASSED
+    assert judge(after(), recovered=True, final_primary="n1", settled=None).verdict is Verdict.PASSED

@@ -12,11 +12,11 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, effects
 
 
-def judge(script, survivor="n1"):
-    return Recency().check(script.run(survivor))
+def judge(script, final_primary="n1"):
+    return Recency().check(script.run(final_primary))
 
 
-def story(*shown, at, mode=Mode.QUORUM, final=(1, 2), **settings):
+def explanation(*shown, at, mode=Mode.QUORUM, final=(1, 2), **settings):
     """Two appends, acknowledged at 2 and 12, and a read asked for at `at` that shows these."""
     script = Script(mode, **settings)
     script.append(1, at=1)
@@ -28,23 +28,23 @@ def story(*shown, at, mode=Mode.QUORUM, final=(1, 2), **settings):
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_read_that_misses_an_earlier_acknowledged_write_is_stale(mode):
-    result = judge(story(1, at=13, mode=mode))
+    result = judge(explanation(1, at=13, mode=mode))
     assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 missed list-0=2"
     assert "n2 answered as the primary, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_read_that_shows_all_acknowledged_writes_is_not_stale():
-    assert judge(story(1, 2, at=13)).verdict is Verdict.PASSED
+    assert judge(explanation(1, 2, at=13)).verdict is Verdict.PASSED
 
 
 def test_a_read_may_miss_a_write_acknowledged_while_it_ran():
-    assert judge(story(1, at=11.5)).verdict is Verdict.PASSED
-    assert judge(story(at=1.5)).verdict is Verdict.PASSED
+    assert judge(explanation(1, at=11.5)).verdict is Verdict.PASSED
+    assert judge(explanation(at=1.5)).verdict is Verdict.PASSED
 
 
 def test_a_lost_write_does_not_make_a_read_stale():
-    assert judge(story(1, at=13, final=(1,))).verdict is Verdict.PASSED
+    assert judge(explanation(1, at=13, final=(1,))).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
@@ -67,31 +67,31 @@ def test_a_write_that_a_failover_may_lose_is_not_required_until_it_is_back(mode,
     assert judge(script).verdict is verdict
 
 
-def test_without_leases_nothing_is_promised():
-    result = judge(story(1, at=13, failover=Failover.MANUAL))
+def test_without_leases_nothing_is_guaranteed():
+    result = judge(explanation(1, at=13, failover=Failover.MANUAL))
     assert result.verdict is Verdict.PASSED
-    assert "not judged" in result.summary
+    assert "not applicable" in result.summary
 
 
 def test_reads_of_a_named_node_may_be_stale():
-    script = story(1, 2, at=13)
+    script = explanation(1, 2, at=13)
     script.op("peek", ["list-0"], at=14, value=[[1]], node="n3")
     assert judge(script).verdict is Verdict.PASSED
 
 
-def test_unanswered_writes_and_reads_promise_nothing():
-    script = story(1, 2, at=13)
+def test_unanswered_writes_and_reads_guarantee_nothing():
+    script = explanation(1, 2, at=13)
     script.append(3, at=14, outcome=Outcome.INFO)
     script.op("get", "list-0", at=20, value=[1, 2], node="n1")
     script.op("get", "list-0", at=30, outcome=Outcome.INFO)
     assert judge(script).verdict is Verdict.PASSED
 
 
-def test_recency_is_inconclusive_without_a_survivor():
+def test_recency_is_inconclusive_without_a_final_primary():
     script = Script(Mode.QUORUM)
     script.append(1, at=1)
     script.op("get", "list-0", at=5, value=[], node="n2")
-    assert judge(script, survivor=None).verdict is Verdict.INCONCLUSIVE
+    assert judge(script, final_primary=None).verdict is Verdict.INCONCLUSIVE
 
 
 @given(
@@ -116,8 +116,8 @@ def test_stale_reads_match_their_definition(writes, reads, lost):
 @pytest.mark.parametrize(("force", "verdict"), [(False, Verdict.FAILED), (True, Verdict.PASSED)])
 def test_a_forced_promotion_overrides_the_lease(force, verdict):
     script = Script(Mode.ASYNC, reports=False)
-    promotion = script.episode("promote", "n2", at=100)
-    script.episodes[-1] = replace(promotion, effects=effects("promote", force=force))
+    promotion = script.injection("promote", "n2", at=100)
+    script.injections[-1] = replace(promotion, effects=effects("promote", force=force))
     script.append(1, at=200, by="n2")
     script.op("get", "list-0", at=300, value=[], node="n1")
     script.final("n2", {"list-0": [1]})

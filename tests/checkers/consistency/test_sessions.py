@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from checkers.consistency.sessions import STORIES, Sessions
+from checkers.consistency.sessions import EXPLANATIONS, Sessions
 from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
 from harness.history.history import Operation, Outcome
@@ -36,12 +36,12 @@ def clients(mode=Mode.QUORUM, **settings):
     return Clients(mode, **settings)
 
 
-def judge(script, survivor="n1", **fields):
-    return Sessions().check(script.run(survivor, **fields))
+def judge(script, final_primary="n1", **fields):
+    return Sessions().check(script.run(final_primary, **fields))
 
 
 def figure(script, name):
-    return judge(script).figures.get(name, 0)
+    return judge(script).statistics.get(name, 0)
 
 
 def test_a_client_finds_its_own_write_on_the_primary():
@@ -60,22 +60,22 @@ def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
     script.final("n1", {"list-0": [1]})
     result = judge(script)
     assert result.verdict is Verdict.FAILED
-    assert result.figures["primary_read_your_writes"] == 1
+    assert result.statistics["primary_read_your_writes"] == 1
     assert "a read of the primary missed its client's own write: list-0=1" in result_text(result)
 
 
-def test_only_five_violations_of_one_guarantee_get_a_story():
+def test_only_five_violations_of_one_guarantee_get_a_explanation():
     script = clients()
     script.wrote(1, 1, at=1)
     for at in range(3, 10):
         script.got(1, at=at)
     script.final("n1", {"list-0": [1]})
     result = judge(script)
-    assert result.figures["primary_read_your_writes"] == 7
-    assert len(result.findings) == STORIES == 5
+    assert result.statistics["primary_read_your_writes"] == 7
+    assert len(result.findings) == EXPLANATIONS == 5
 
 
-def test_a_story_names_the_operation_that_had_shown_or_written_the_missed_value():
+def test_a_explanation_names_the_operation_that_had_shown_or_written_the_missed_value():
     script = clients()
     script.wrote(1, 1, at=1)
     script.got(2, 1, at=3)  # operation 1
@@ -97,7 +97,7 @@ def test_missing_an_own_write_on_a_replica_is_counted_but_no_violation():
     script.final("n1", {"list-0": [1]})
     result = judge(script)
     assert result.verdict is Verdict.PASSED
-    assert result.figures["replica_read_your_writes"] == 1
+    assert result.statistics["replica_read_your_writes"] == 1
 
 
 @pytest.mark.parametrize("again,verdict", [((1,), Verdict.PASSED), ((), Verdict.FAILED)])
@@ -143,8 +143,8 @@ def test_no_node_shows_a_write_without_those_before_it():
     assert judge(prefix([1])).verdict is Verdict.PASSED
     result = judge(prefix([]))
     assert result.verdict is Verdict.FAILED
-    assert result.figures["replica_prefix"] == 1
-    assert "replica_monotonic_writes" not in result.figures
+    assert result.statistics["replica_prefix"] == 1
+    assert "replica_monotonic_writes" not in result.statistics
     assert "process 2 wrote list-1=2" in result_text(result)
 
 
@@ -196,17 +196,17 @@ def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
 @pytest.mark.parametrize(
     "settings", [{"mode": Mode.ASYNC}, {"visibility": Visibility.ON_APPLY}, {"failover": Failover.MANUAL}]
 )
-def test_session_guarantees_that_are_not_promised_are_measured_but_not_judged(settings):
+def test_session_guarantees_that_are_not_guaranteed_are_measured_but_not_judged(settings):
     result = judge(missed_own_write(**settings))
     assert result.verdict is Verdict.PASSED
-    assert "not judged" in result.summary
-    assert result.figures["primary_read_your_writes"] == 1
+    assert "not applicable" in result.summary
+    assert result.statistics["primary_read_your_writes"] == 1
 
 
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "promote"])
 def test_faults_that_excuse_losses_excuse_session_violations(fault):
     script = missed_own_write()
-    script.episode(fault, "n2", at=0.5, until=2)
+    script.injection(fault, "n2", at=0.5, until=2)
     assert judge(script).verdict is Verdict.PASSED
 
 
@@ -214,7 +214,7 @@ def test_faults_that_excuse_losses_excuse_session_violations(fault):
 def test_a_power_cut_excuses_nothing_as_long_as_no_election_gives_up_on_a_primary(mode):
     for gave_up_on, verdict in ((None, Verdict.FAILED), ("n1", Verdict.PASSED)):
         script = missed_own_write(mode)
-        script.episode("power-cut", "n2", at=0.5, until=2)
+        script.injection("power-cut", "n2", at=0.5, until=2)
         script.elected("n2", 9, at=3, gave_up_on=gave_up_on)
         assert judge(script).verdict is verdict
 
@@ -239,11 +239,11 @@ def test_the_lag_of_each_replica_is_measured():
     script.peeked(2, "n2", {"list-0": [0, 1, 2, 3]}, at=60)
     script.peeked(2, "n3", {"list-0": [0, 1, 2, 3]}, at=60)
     script.final("n1", {"list-0": [0, 1, 2, 3]})
-    figures = judge(script).figures
-    assert (figures["n2_reads"], figures["n2_stale"]) == (2, 1)
-    assert figures["n2_lag_max_s"] == pytest.approx(0.03)
-    assert figures["n2_lag_p50_s"] == pytest.approx(0.015)
-    assert (figures["n3_reads"], figures["n3_stale"], figures["n3_lag_max_s"]) == (1, 0, 0)
+    statistics = judge(script).statistics
+    assert (statistics["n2_reads"], statistics["n2_stale"]) == (2, 1)
+    assert statistics["n2_lag_max_s"] == pytest.approx(0.03)
+    assert statistics["n2_lag_p50_s"] == pytest.approx(0.015)
+    assert (statistics["n3_reads"], statistics["n3_stale"], statistics["n3_lag_max_s"]) == (1, 0, 0)
     assert "replicas up to 0.030 s behind" in judge(script).summary
 
 
@@ -259,7 +259,7 @@ def epochs(*, called, answered=None, final=(2,), **fields):
 def test_an_acknowledgement_by_an_old_epoch_after_a_newer_one_is_a_violation():
     result = epochs(called=12)
     assert result.verdict is Verdict.FAILED
-    assert result.figures["late_acknowledgements"] == 1
+    assert result.statistics["late_acknowledgements"] == 1
     assert "epoch 1 acknowledged list-0=1 after epoch 2 had taken over" in result_text(result)
 
 
@@ -270,15 +270,15 @@ def test_an_old_epoch_may_acknowledge_a_write_that_the_newer_one_passes():
 def test_an_old_epoch_may_answer_late_a_write_that_was_called_in_time():
     result = epochs(called=10.5, answered=30)
     assert result.verdict is Verdict.PASSED
-    assert result.figures["epoch_window_s"] == pytest.approx(0.019)
+    assert result.statistics["epoch_window_s"] == pytest.approx(0.019)
 
 
 def test_a_late_degraded_acknowledgement_is_no_violation():
     assert epochs(called=12, degraded=True).verdict is Verdict.PASSED
 
 
-def test_sessions_are_inconclusive_without_a_survivor():
-    assert judge(missed_own_write(), survivor=None).verdict is Verdict.INCONCLUSIVE
+def test_sessions_are_inconclusive_without_a_final_primary():
+    assert judge(missed_own_write(), final_primary=None).verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_system_that_is_not_to_recover_is_not_judged():
@@ -312,8 +312,8 @@ def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
     script.final("n1", {key: lists.get(key, []) for key in ("list-0", "list-1")})
     result = judge(script)
     assert result.verdict is Verdict.PASSED, result_text(result)
-    assert not {name for name in result.figures if name.startswith("primary_") and name != "primary_reads"}
-    assert not result.figures.get("replica_prefix")
+    assert not {name for name in result.statistics if name.startswith("primary_") and name != "primary_reads"}
+    assert not result.statistics.get("replica_prefix")
 
 
 @pytest.mark.parametrize(("eager", "verdict"), [(True, Verdict.PASSED), (False, Verdict.FAILED)])

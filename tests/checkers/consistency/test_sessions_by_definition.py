@@ -110,7 +110,7 @@ def test_counts_of_session_violations_match_their_definition(part):
     seen = Counter()
     for seed in range(250 * part, 250 * (part + 1)):
         script = draw_script(seed)
-        figures = Sessions().check(script.run()).figures
+        statistics = Sessions().check(script.run()).statistics
         final = {(key, value) for key, values in shows(script.operations[-1]).items() for value in values}
         clients = script.operations[:-1]
         writes = [each for each in clients if each.f == "append"]
@@ -131,13 +131,13 @@ def test_counts_of_session_violations_match_their_definition(part):
             expected[f"{node}_reads"] = len(those)
             expected[f"{node}_stale"] = sum(lag > 0 for lag in those)
             expected[f"{node}_lag_max_s"] = max(those) / 1e9
-        counted = {name: figures[name] for name in figures if name in expected or figures[name]}
+        counted = {name: statistics[name] for name in statistics if name in expected or statistics[name]}
         left = {
             name: n
             for name, n in counted.items()
             if not name.endswith(("p50_s", "p99_s", "window_s", "ments"))
         }
-        assert left == {name: n for name, n in expected.items() if n or name in figures}, seed
+        assert left == {name: n for name, n in expected.items() if n or name in statistics}, seed
         seen.update(name for name, n in expected.items() if n)
     assert len(seen) >= 16, seen  # each guarantee, on the primary and on replicas
 
@@ -147,7 +147,7 @@ def test_counts_of_late_acknowledgements_match_their_definition(part):
     seen = Counter()
     for seed in range(250 * part, 250 * (part + 1)):
         script = draw_script(seed, lasts=0.4)
-        figures = Sessions().check(script.run()).figures
+        statistics = Sessions().check(script.run()).statistics
         final = {(key, value) for key, values in shows(script.operations[-1]).items() for value in values}
         acknowledged = [
             each for each in script.operations if each.outcome is Outcome.OK and each.epoch is not None
@@ -161,8 +161,8 @@ def test_counts_of_late_acknowledgements_match_their_definition(part):
         late = {old.id for old, new in pairs if new.return_ns < old.call_ns and not old.degraded}
         window_ns = max((old.return_ns - new.return_ns for old, new in pairs), default=0)
         any_degraded = any(each.degraded for each in script.operations)
-        assert figures["late_acknowledgements"] == (0 if any_degraded else len(late)), seed
-        assert figures["epoch_window_s"] == pytest.approx(max(0, window_ns) / 1e9), seed
+        assert statistics["late_acknowledgements"] == (0 if any_degraded else len(late)), seed
+        assert statistics["epoch_window_s"] == pytest.approx(max(0, window_ns) / 1e9), seed
         seen[bool(late), any_degraded, window_ns > 0] += 1
     assert sum(count for (some, *_), count in seen.items() if some) > 10, seen
 

@@ -12,11 +12,11 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script
 
 
-def judge(script, survivor="n1", **fields):
-    return Staleness().check(script.run(survivor, **fields))
+def judge(script, final_primary="n1", **fields):
+    return Staleness().check(script.run(final_primary, **fields))
 
 
-def story(*shown, at, bound=100, mode=Mode.QUORUM, final=(1, 2), **settings):
+def explanation(*shown, at, bound=100, mode=Mode.QUORUM, final=(1, 2), **settings):
     """Two appends, acknowledged at 2 and 12, and a read of n3 asked for at `at` that shows these."""
     script = Script(mode, **settings)
     script.append(1, at=1)
@@ -29,33 +29,33 @@ def story(*shown, at, bound=100, mode=Mode.QUORUM, final=(1, 2), **settings):
 @pytest.mark.parametrize("mode", list(Mode))
 @pytest.mark.parametrize("visibility", list(Visibility))
 def test_a_read_that_misses_a_write_older_than_its_bound_is_too_stale(mode, visibility):
-    result = judge(story(1, at=123, mode=mode, visibility=visibility))
+    result = judge(explanation(1, at=123, mode=mode, visibility=visibility))
     assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 with a bound of 0.100 s missed list-0=2"
     assert "n3 answered as if at most 0.100 s behind, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_write_younger_than_the_bound_may_be_missing():
-    assert judge(story(1, at=111)).verdict is Verdict.PASSED
-    assert judge(story(1, 2, at=500)).verdict is Verdict.PASSED
+    assert judge(explanation(1, at=111)).verdict is Verdict.PASSED
+    assert judge(explanation(1, 2, at=500)).verdict is Verdict.PASSED
 
 
 def test_the_clock_of_the_replica_may_be_off_by_a_tenth():
-    assert judge(story(1, at=121)).verdict is Verdict.PASSED
-    assert judge(story(1, at=122.5)).verdict is Verdict.FAILED
+    assert judge(explanation(1, at=121)).verdict is Verdict.PASSED
+    assert judge(explanation(1, at=122.5)).verdict is Verdict.FAILED
 
 
 def test_a_read_that_was_refused_or_not_answered_shows_nothing():
     for outcome in (Outcome.FAIL, Outcome.INFO):
-        script = story(1, 2, at=13)
+        script = explanation(1, 2, at=13)
         script.op("get_within", "list-0", 100, at=500, outcome=outcome, node="n3")
         result = judge(script)
         assert (result.verdict, result.summary) == (Verdict.PASSED, "no staler than allowed: 1 bounded read")
 
 
 def test_lost_writes_and_unknown_outcomes_do_not_make_a_read_too_stale():
-    assert judge(story(1, at=500, final=(1,))).verdict is Verdict.PASSED
-    script = story(1, 2, at=500, final=(1, 2, 3))
+    assert judge(explanation(1, at=500, final=(1,))).verdict is Verdict.PASSED
+    script = explanation(1, 2, at=500, final=(1, 2, 3))
     script.append(3, at=20, outcome=Outcome.INFO)
     assert judge(script).verdict is Verdict.PASSED
 
@@ -66,14 +66,17 @@ def test_reads_without_a_bound_are_not_judged():
     script.op("peek", ["list-0"], at=500, value=[[]], node="n3")
     script.final("n1", {"list-0": [1]})
     result = judge(script)
-    assert (result.verdict, result.summary) == (Verdict.PASSED, "not judged: no bounded read was answered")
+    assert (result.verdict, result.summary) == (
+        Verdict.PASSED,
+        "not applicable: no bounded read was answered",
+    )
 
 
 def test_a_primary_promoted_by_an_operator_has_no_lease():
-    assert "not judged" in judge(story(1, at=500, failover=Failover.MANUAL)).summary
-    forced = story(1, at=500)
+    assert "not applicable" in judge(explanation(1, at=500, failover=Failover.MANUAL)).summary
+    forced = explanation(1, at=500)
     forced.elected("n2", 3, at=300, cause=Cause.OPERATOR)
-    assert "not judged" in judge(forced).summary
+    assert "not applicable" in judge(forced).summary
 
 
 @pytest.mark.parametrize(
@@ -91,9 +94,9 @@ def test_only_writes_that_an_election_surely_dropped_may_be_missing(entry, verdi
     assert judge(script).verdict is verdict
 
 
-def test_staleness_is_inconclusive_without_a_survivor():
-    assert judge(story(1, at=500), survivor=None).verdict is Verdict.INCONCLUSIVE
-    left_down = judge(story(1, at=500), survivor=None, recovered=False, recovery_expected=False)
+def test_staleness_is_inconclusive_without_a_final_primary():
+    assert judge(explanation(1, at=500), final_primary=None).verdict is Verdict.INCONCLUSIVE
+    left_down = judge(explanation(1, at=500), final_primary=None, recovered=False, recovery_expected=False)
     assert left_down.verdict is Verdict.PASSED
 
 

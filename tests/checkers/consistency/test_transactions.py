@@ -47,7 +47,7 @@ def test_reads_of_a_lost_branch_are_no_anomaly():
     made = branched()
     made.final("n1", {"x": [1, 3], "y": []})
     result = RunTransactions().check(made.run())
-    assert (result.outcome, result.anomalies, result.figures["left_out"]) == (Verdict.PASSED, (), 2)
+    assert (result.outcome, result.anomalies, result.statistics["left_out"]) == (Verdict.PASSED, (), 2)
 
 
 def test_an_anomaly_on_the_keys_of_a_loss_is_found():
@@ -94,7 +94,7 @@ def test_a_write_that_both_branches_executed_counts_only_in_the_surviving_one(sh
         made.op("get", "x", at=3, value=[2], epoch=1)
     made.final("n2", {"x": [1, 2]})
     result = RunTransactions().check(made.run("n2"))
-    assert (result.outcome, result.figures["left_out"]) == (verdict, 0 if shared else 2)
+    assert (result.outcome, result.statistics["left_out"]) == (verdict, 0 if shared else 2)
 
 
 def test_without_a_final_state_a_run_that_may_lose_writes_is_not_judged():
@@ -149,10 +149,10 @@ def stale_read(mode=Mode.QUORUM) -> Script:
 def test_real_time_counts_only_if_the_run_must_be_linearizable():
     assert RunTransactions().check(stale_read().run()).anomalies == ("G-single-realtime",)
     promoted = stale_read()
-    promoted.episode("promote", "n2", at=2, until=4)
+    promoted.injection("promote", "n2", at=2, until=4)
     for made in (stale_read(Mode.ASYNC), promoted):
         result = RunTransactions().check(made.run())
-        assert (result.outcome, result.figures["consistency"]) == (Verdict.PASSED, "serializable")
+        assert (result.outcome, result.statistics["consistency"]) == (Verdict.PASSED, "serializable")
 
 
 def test_a_system_that_is_left_down_or_has_unknown_operations_is_not_checked():
@@ -215,7 +215,7 @@ def test_a_transfer_survives_whole_or_is_lost_whole_at_every_level(final, verdic
 )
 def test_an_audit_with_a_wrong_total_is_a_violation_if_the_model_forbids_read_skew(isolation, verdict):
     result = Transfers().check(banked(audit=(None, 5), isolation=isolation).run())
-    assert (result.verdict, result.figures["wrong_totals"]) == (verdict, 1)
+    assert (result.verdict, result.statistics["wrong_totals"]) == (verdict, 1)
 
 
 @pytest.mark.parametrize("audit", [(-5, 4), (-5, 5.0), (-5, "5")])

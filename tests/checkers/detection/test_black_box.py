@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from checkers.durability.classification import Breach, LossStatus
+from checkers.durability.classification import LossStatus, ViolationKind
 from harness.scenario import scenario_file
 from tests.support.campaigns import black_box
 
@@ -13,12 +13,12 @@ pytestmark = pytest.mark.slow
 ONCE_ACCUSED = sorted(Path(__file__).with_name("false_positives").iterdir())
 
 INVISIBLE = {
-    Breach.TOO_FEW_COPIES,
-    Breach.VOTER_HELD,
-    Breach.WINNER_HELD,
-    Breach.HOLDER_UNHEARD,
-    Breach.STALE_PRIMARY,
-    Breach.NOT_IN_STATE,
+    ViolationKind.TOO_FEW_COPIES,
+    ViolationKind.VOTER_HELD,
+    ViolationKind.WINNER_HELD,
+    ViolationKind.HOLDER_UNHEARD,
+    ViolationKind.STALE_PRIMARY,
+    ViolationKind.NOT_IN_STATE,
 }
 """The breaches that can hide behind a real excuse. docs/explanation/verdicts.md says how."""
 
@@ -40,8 +40,8 @@ def test_the_judge_without_node_reports_does_not_repeat_its_past_false_accusatio
 def test_the_judge_without_node_reports_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
     lossy = [each for each in compared if each.named and each.losses]
     assert len(lossy) > 40
-    undecided = [each.seed for each in lossy if each.undecided]
-    assert len(undecided) <= len(lossy) / 10, undecided
+    inconclusive_result = [each.seed for each in lossy if each.inconclusive_result]
+    assert len(inconclusive_result) <= len(lossy) / 10, inconclusive_result
 
 
 def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observe(compared):

@@ -51,7 +51,7 @@ def test_the_correct_store_measures_as_its_contract_says(mode, nodes, settings, 
         found = measure(run)
         assert ([each.measured for each in found.copies], found.behaves_as) == (copies, mode)
         assert all(
-            each.behaviour == f"waits for {each.promise}" for each in found.copies[1:] if each.promised
+            each.behaviour == f"waits for {each.guarantee}" for each in found.copies[1:] if each.guaranteed
         )
         assert CopiesAtAck().check(run).verdict is Verdict.PASSED
 

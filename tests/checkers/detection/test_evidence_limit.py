@@ -45,13 +45,13 @@ def as_on_real_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-def late_failover(folder: Path, mode: str, settings: str = "{}") -> RunResult:
+def late_failover(directory: Path, mode: str, settings: str = "{}") -> RunResult:
     """After the evidence has ended, let the primary go on alone, and then let its replicas replace it."""
     text = LATE_FAILOVER.format(mode=mode, settings=settings)
-    result = perform(Recording(folder, scenario_file.parse(text, "the test")))
-    last = (folder / "evidence" / "n1.jsonl").read_bytes().splitlines()[-1]
+    result = perform(Recording(directory, scenario_file.parse(text, "the test")))
+    last = (directory / "evidence" / "n1.jsonl").read_bytes().splitlines()[-1]
     cut = msgspec.json.decode(last, type=ReportLine)
-    assert cut.cut and cut.recv < result.episodes[0].from_ns, "the evidence ends before the first fault"
+    assert cut.cut and cut.recv < result.injections[0].from_ns, "the evidence ends before the first fault"
     return result
 
 

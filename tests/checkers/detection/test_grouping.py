@@ -1,4 +1,4 @@
-"""The findings of a planted bug fall into one group, and bugs with different stories into different groups."""
+"""The findings of a planted bug fall into one group, and bugs with different explanations into different groups."""
 
 import pytest
 

@@ -28,30 +28,39 @@ faults:
 """
 
 
-def patch_store(folder: Path, module: str, old: str, new: str) -> Path:
+def patch_store(directory: Path, module: str, old: str, new: str) -> Path:
     """Copy the store and change it as one would by hand; `old` must be there once."""
-    package = folder / "nodes" / "reference"
+    package = directory / "nodes" / "reference"
     shutil.copytree(ROOT / "nodes" / "reference", package, ignore=shutil.ignore_patterns("__pycache__"))
-    (folder / "nodes" / "__init__.py").touch()
+    (directory / "nodes" / "__init__.py").touch()
     path = package / module
     text = path.read_text()
     assert text.count(old) == 1, f"{module} has changed: {old!r} is not there once"
     path.write_text(text.replace(old, new))
-    return folder
+    return directory
 
 
-def run(folder: Path, mode: str, code: Path) -> tuple[int, dict[str, Any]]:
-    scenario = folder / "patched.yaml"
+def run(directory: Path, mode: str, code: Path) -> tuple[int, dict[str, Any]]:
+    scenario = directory / "patched.yaml"
     scenario.write_text(SCENARIO.format(mode=mode, code=code))
     done = subprocess.run(
-        [sys.executable, "-m", "harness", "run", str(scenario), "--json", "--folder", str(folder / "run")],
+        [
+            sys.executable,
+            "-m",
+            "harness",
+            "run",
+            str(scenario),
+            "--json",
+            "--directory",
+            str(directory / "run"),
+        ],
         capture_output=True,
         timeout=180,
         check=False,
         env=os.environ | {"COLUMNS": "200"},
     )
     assert done.stdout, done.stderr.decode()
-    return done.returncode, json.loads((folder / "run" / "results.json").read_text())
+    return done.returncode, json.loads((directory / "run" / "results.json").read_text())
 
 
 def verdicts(result: dict[str, Any]) -> dict[str, str]:

@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 import pytest
 
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.verdict import Verdict, exit_code
 from tests.support.campaigns.planted_bugs import SelfTest
 from tests.support.effort import size
@@ -26,13 +26,13 @@ QUICK = (
 """Bugs that are found in a few seeds."""
 
 
-def selftest(folder: Path, *options: str, canary: int) -> SelfTest:
+def selftest(directory: Path, *options: str, canary: int) -> SelfTest:
     """Run the search for planted bugs with fewer seeds for the canary."""
     code = (
         "from tests.support.campaigns import planted_bugs as suite, suite_command;"
         f"suite.CANARY_SEEDS = suite.REAL_CANARY_SEEDS = {canary}; suite_command.main(suite.command)"
     )
-    command = [sys.executable, "-c", code, *options, "--jobs=2", "--json", f"--results={folder}/runs"]
+    command = [sys.executable, "-c", code, *options, "--jobs=2", "--json", f"--results={directory}/runs"]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], stdout=subprocess.PIPE, check=False)
     result = msgspec.json.decode(done.stdout, type=SelfTest)
     assert done.returncode == exit_code(result.verdict, interrupted=False)
@@ -42,8 +42,12 @@ def selftest(folder: Path, *options: str, canary: int) -> SelfTest:
 def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_is_not_accused(tmp_path: Path) -> None:
     bugs, canary, silence = (f"--bug={name}" for name in size(QUICK[1:3], QUICK)), size(3, 10), size(10, 60)
     result = selftest(tmp_path, *bugs, "--bug-seeds=15", f"--seeds={silence}", canary=canary)
-    assert [(cell.name, cell.headline) for cell in result.cells if cell.state is not CellState.PASSING] == []
-    assert [cell.runs for cell in result.cells[-2:]] == [canary, silence]
+    assert [
+        (test_case.name, test_case.headline)
+        for test_case in result.test_cases
+        if test_case.state is not TestCaseState.PASSING
+    ] == []
+    assert [test_case.runs for test_case in result.test_cases[-2:]] == [canary, silence]
     sizes = [(hunt.faults, hunt.operations) for hunt in result.bugs]
     assert all(None not in each for each in sizes)
     assert median(faults for faults, _ in sizes) <= 3, sizes
@@ -62,12 +66,16 @@ def test_the_selftest_fails_when_the_checkers_of_a_bug_are_disabled(tmp_path: Pa
 def test_an_early_acknowledgement_is_found_on_real_processes(tmp_path: Path) -> None:
     bugs = ("--bug=ack-before-local-flush", "--bug=wall-clock-lease")
     result = selftest(tmp_path, *bugs, "--backend=local", "--bug-seeds=8", "--seeds=2", canary=2)
-    hunt, waiting, canary, correct = (*result.bugs, *result.cells[2:])
+    hunt, waiting, canary, correct = (*result.bugs, *result.test_cases[2:])
     assert hunt.checker in ("copies", "durability"), hunt
     assert waiting.needs == "clock-jump"
-    assert {canary.state, correct.state} <= {CellState.PASSING, CellState.FLAKY, CellState.INCONCLUSIVE}
+    assert {canary.state, correct.state} <= {
+        TestCaseState.PASSING,
+        TestCaseState.FLAKY,
+        TestCaseState.INCONCLUSIVE,
+    }
     assert (result.accused, canary.runs, correct.runs) == (0, 2, 2)
-    cells = Path(result.folder, "cells")
-    assert Path(result.folder, hunt.example.folder, "results.json").is_file()
-    assert not any(cells.glob(f"{hunt.name}-seed-*")), "the rehearsals leave no files"
-    assert correct.example.first_try or not correct.example.folder
+    test_cases = Path(result.directory, "test_cases")
+    assert Path(result.directory, hunt.example.directory, "results.json").is_file()
+    assert not any(test_cases.glob(f"{hunt.name}-seed-*")), "the rehearsals leave no files"
+    assert correct.example.first_try or not correct.example.directory

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness.batch import conclusion
 from harness.batch.suite import PlannedRun
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.scenario.generated import scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
@@ -46,8 +46,10 @@ def stores(rule: ByBug, stop_after: int | None = None) -> RuledRuns:
     return RuledRuns(by_bug, stop_after)
 
 
-def selftest(folder: Path, maker: RuledRuns, *, jobs: int = 1, shrink: float = 0.0, **plan: Any) -> SelfTest:
-    return run_suite(SelfTesting(replace(PLAN, **plan)), folder, maker, jobs=jobs, shrink=shrink)
+def selftest(
+    directory: Path, maker: RuledRuns, *, jobs: int = 1, shrink: float = 0.0, **plan: Any
+) -> SelfTest:
+    return run_suite(SelfTesting(replace(PLAN, **plan)), directory, maker, jobs=jobs, shrink=shrink)
 
 
 def both_bugs_show(bug: str | None, seed: int) -> dict[str, Any]:
@@ -69,15 +71,15 @@ def test_the_selftest_passes_if_all_bugs_are_found_and_the_correct_store_passes(
         (ONE, 3, "durability", 0),
         (TWO, 3, "durability", 0),
     ]
-    assert [(each.name, each.runs) for each in result.cells[2:]] == [(CANARY, 6), (CORRECT, 5)]
+    assert [(each.name, each.runs) for each in result.test_cases[2:]] == [(CANARY, 6), (CORRECT, 5)]
 
 
 def test_a_missed_bug_saves_no_failed_scenario(tmp_path: Path) -> None:
     result = selftest(tmp_path, stores(one_bug_shows))
     missed = result.bugs[1]
-    assert missed.state is CellState.FAILING and missed.example
-    (tmp_path / "cells").mkdir(exist_ok=True)
-    (tmp_path / "cells" / f"{missed.example.name}.yaml").touch()
+    assert missed.state is TestCaseState.FAILING and missed.example
+    (tmp_path / "test_cases").mkdir(exist_ok=True)
+    (tmp_path / "test_cases" / f"{missed.example.name}.yaml").touch()
     assert conclusion.save(result) is None
 
 
@@ -88,7 +90,7 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
         )
     )
     result = selftest(tmp_path, cut, silence=9)
-    assert (result.verdict, result.cells[-1].state) == (Verdict.INCONCLUSIVE, CellState.NOT_RUN)
+    assert (result.verdict, result.test_cases[-1].state) == (Verdict.INCONCLUSIVE, TestCaseState.NOT_RUN)
 
 
 @pytest.mark.parametrize(
@@ -144,12 +146,12 @@ def test_the_selftest_fails_with_a_checker_disabled(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "stop_after,states,verdict",
     [
-        (5, [CellState.INCONCLUSIVE, CellState.NOT_RUN], Verdict.INCONCLUSIVE),
-        (15, [CellState.FAILING, CellState.INCONCLUSIVE], Verdict.FAILED),
+        (5, [TestCaseState.INCONCLUSIVE, TestCaseState.NOT_RUN], Verdict.INCONCLUSIVE),
+        (15, [TestCaseState.FAILING, TestCaseState.INCONCLUSIVE], Verdict.FAILED),
     ],
 )
 def test_an_interrupted_bug_search_is_inconclusive(
-    tmp_path: Path, stop_after: int, states: list[CellState], verdict: Verdict
+    tmp_path: Path, stop_after: int, states: list[TestCaseState], verdict: Verdict
 ) -> None:
     result = selftest(tmp_path, stores(lambda bug, seed: {}, stop_after))
     assert (result.interrupted, [hunt.state for hunt in result.bugs], result.verdict) == (
@@ -164,26 +166,28 @@ def test_a_bug_found_before_an_interrupt_is_not_searched_again_on_resume(tmp_pat
     assert (part.found, part.verdict) == (1, Verdict.INCONCLUSIVE)
     rest = selftest(tmp_path, maker := stores(both_bugs_show))
     assert (rest.found, rest.verdict) == (2, Verdict.PASSED)
-    assert Counter(each.cell for each in maker.made) == {TWO: 2, CANARY: 6, CORRECT: 5}
+    assert Counter(each.test_case for each in maker.made) == {TWO: 2, CANARY: 6, CORRECT: 5}
 
 
 def test_the_canary_repeats_the_first_bug_search_without_its_bug(tmp_path: Path) -> None:
     selftest(tmp_path, maker := stores(both_bugs_show), bugs=(TWO, ONE))
-    bugs = {(each.cell, each.scenario.settings.get("bug")) for each in maker.made}
+    bugs = {(each.test_case, each.scenario.settings.get("bug")) for each in maker.made}
     assert bugs == {(ONE, ONE), (TWO, TWO), (CANARY, None), (CORRECT, None)}
-    assert {each.scenario.mode for each in maker.made if each.cell == CANARY} == set(BUGS[TWO].where.modes)
+    assert {each.scenario.mode for each in maker.made if each.test_case == CANARY} == set(
+        BUGS[TWO].where.modes
+    )
 
 
 def test_a_bug_search_uses_the_hints_of_its_bug(tmp_path: Path) -> None:
     selftest(tmp_path, maker := stores(one_bug_shows), bugs=(TWO,))
-    tried = [each.scenario for each in maker.made if each.cell == TWO]
+    tried = [each.scenario for each in maker.made if each.test_case == TWO]
     assert tried == [scenarios.scenario(seed, target.planted(BUGS[TWO])) for seed in range(1, 11)]
 
 
 @pytest.mark.parametrize("rule,verdict", [(both_bugs_show, Verdict.PASSED), (one_bug_shows, Verdict.FAILED)])
 def test_bugs_only_leaves_out_the_correct_store(tmp_path: Path, rule: ByBug, verdict: Verdict) -> None:
     result = selftest(tmp_path, maker := stores(rule), bugs_only=True)
-    assert (result.verdict, {each.cell for each in maker.made}) == (verdict, {ONE, TWO})
+    assert (result.verdict, {each.test_case for each in maker.made}) == (verdict, {ONE, TWO})
 
 
 def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_path: Path) -> None:
@@ -191,8 +195,8 @@ def test_a_bug_that_needs_an_unavailable_fault_is_skipped_on_real_processes(tmp_
     result = selftest(tmp_path / "some", maker, fuzz_target=LOCAL, bugs=(ONE, WAITING))
     assert (result.verdict, result.needed, result.found) == (Verdict.PASSED, 1, 1)
     assert [hunt.needs for hunt in result.bugs] == [None, "clock-jump"]
-    assert {(each.cell, each.scenario.backend) for each in maker.made} == {
-        (cell, "local") for cell in (ONE, CANARY, CORRECT)
+    assert {(each.test_case, each.scenario.backend) for each in maker.made} == {
+        (test_case, "local") for test_case in (ONE, CANARY, CORRECT)
     }
     assert (
         selftest(tmp_path / "none", maker, fuzz_target=LOCAL, bugs=(WAITING,)).verdict is Verdict.INCONCLUSIVE
@@ -210,8 +214,13 @@ def test_a_search_ends_when_its_runs_have_used_its_time_even_across_a_resume(tmp
     limits = {"time_s": 4, "bug_seeds": None, "silence": 7}
     assert selftest(tmp_path, stores(one_bug_shows, 5), **limits).interrupted
     result = selftest(tmp_path, stores(one_bug_shows), **limits)
-    assert {cell.name: cell.runs for cell in result.cells} == {ONE: 3, TWO: 4, CANARY: 4, CORRECT: 7}
-    assert result.bugs[1].state is CellState.FAILING
+    assert {test_case.name: test_case.runs for test_case in result.test_cases} == {
+        ONE: 3,
+        TWO: 4,
+        CANARY: 4,
+        CORRECT: 7,
+    }
+    assert result.bugs[1].state is TestCaseState.FAILING
 
 
 def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) -> None:

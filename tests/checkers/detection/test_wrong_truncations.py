@@ -29,11 +29,13 @@ def check(result: RunResult, checker: str) -> CheckResult:
     return found
 
 
-def truncation_checks(folder: Path, fuzz_target: FuzzTarget, seeds: range = SEEDS) -> Iterator[CheckResult]:
+def truncation_checks(
+    directory: Path, fuzz_target: FuzzTarget, seeds: range = SEEDS
+) -> Iterator[CheckResult]:
     """Yield what is said of the cuts in each seed that has any."""
     for seed in seeds:
-        (folder / str(seed)).mkdir()
-        result = lifecycle.perform(Recording(folder / str(seed), scenarios.scenario(seed, fuzz_target)))
+        (directory / str(seed)).mkdir()
+        result = lifecycle.perform(Recording(directory / str(seed), scenarios.scenario(seed, fuzz_target)))
         if (found := check(result, "truncation")).applies:
             yield found
 
@@ -84,4 +86,4 @@ def test_correctly_truncated_entries_may_come_back_in_a_second_failover(tmp_path
     )
     result = lifecycle.perform(Recording(tmp_path, scenario))
     assert result.verdict is Verdict.PASSED
-    assert check(result, "truncation").figures == {"cuts": 3, "wrong": 0, "unproved": 0}
+    assert check(result, "truncation").statistics == {"cuts": 3, "wrong": 0, "unproved": 0}

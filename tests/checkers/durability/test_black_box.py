@@ -1,4 +1,4 @@
-"""Rulings for systems that report nothing: from roles and fault episodes alone."""
+"""Rulings for systems that report nothing: from roles and fault injections alone."""
 
 import pytest
 from msgspec.structs import replace
@@ -10,23 +10,25 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, result_text
 
 
-def lost_run(mode=Mode.ASYNC, *, by="n1", survivor="n1", faults=(), successor=None, nodes=NODES, **fields):
+def lost_run(
+    mode=Mode.ASYNC, *, by="n1", final_primary="n1", faults=(), successor=None, nodes=NODES, **fields
+):
     """A run without reports that loses a write which `by` acknowledged at 200 ms."""
     script = Script(mode, nodes, reports=False, **fields)
     script.append(0, at=100, by=by)
     script.append(1, at=200, by=by)
     for fault, targets, at in faults:
-        script.episode(fault, *targets, at=at, until=at + 100)
+        script.injection(fault, *targets, at=at, until=at + 100)
     if successor:
         script.append(2, at=900, by=successor)
-    script.final(survivor, {"list-0": [0, 2] if successor else [0]})
-    return script.run(survivor)
+    script.final(final_primary, {"list-0": [0, 2] if successor else [0]})
+    return script.run(final_primary)
 
 
 def status(run):
     result = Durability().check(run)
-    assert result.figures["lost"] == 1
-    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.figures[name])
+    assert result.statistics["lost"] == 1
+    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])
     assert (
         result.verdict
         is {
@@ -39,14 +41,14 @@ def status(run):
 
 
 def test_async_may_lose_after_a_failover_shown_by_the_acknowledging_node():
-    found, text = status(lost_run(faults=[("kill", ("n1",), 300)], successor="n2", survivor="n2"))
+    found, text = status(lost_run(faults=[("kill", ("n1",), 300)], successor="n2", final_primary="n2"))
     assert found == "permitted"
     assert "n2 took over from n1" in text
     assert "by roles and faults alone" in text
 
 
 def test_async_may_lose_after_a_failover_shown_by_the_surviving_node():
-    assert status(lost_run(faults=[("kill", ("n1",), 300)], survivor="n3"))[0] == "permitted"
+    assert status(lost_run(faults=[("kill", ("n1",), 300)], final_primary="n3"))[0] == "permitted"
 
 
 @pytest.mark.parametrize("fault", ["kill", "power-cut", "pause", "partition"])
@@ -70,7 +72,7 @@ def test_async_may_lose_with_the_primarys_disk():
 
 
 def test_async_may_lose_after_a_promotion():
-    found, text = status(lost_run(faults=[("promote", ("n2",), 300)], survivor="n2", successor="n2"))
+    found, text = status(lost_run(faults=[("promote", ("n2",), 300)], final_primary="n2", successor="n2"))
     assert found == "permitted"
     assert "operator_promoted_non_holder" in text
 
@@ -82,42 +84,42 @@ def test_a_fault_that_ended_before_the_write_excuses_nothing():
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
 def test_under_manual_failover_nothing_fences_an_unreachable_primary(mode):
     fields = {"faults": [("promote", ("n2",), 10)], "failover": Failover.MANUAL}
-    assert status(lost_run(mode, by="n1", survivor="n2", **fields))[0] == "permitted"
-    assert status(lost_run(mode, by="n2", survivor="n2", **fields))[0] == "forbidden"
-    assert status(lost_run(mode, by="n1", survivor="n1", **fields))[0] == "forbidden"
+    assert status(lost_run(mode, by="n1", final_primary="n2", **fields))[0] == "permitted"
+    assert status(lost_run(mode, by="n2", final_primary="n2", **fields))[0] == "forbidden"
+    assert status(lost_run(mode, by="n1", final_primary="n1", **fields))[0] == "forbidden"
 
 
 def test_a_fault_that_may_have_led_to_a_failover_is_no_evidence_of_one():
     found, text = status(lost_run(by=None, faults=[("kill", ("n1",), 300)]))
     assert found == "unproved"
-    assert "kill in episode 1 may have led to a failover, but nothing shows one" in text
+    assert "kill in injection 1 may have led to a failover, but nothing shows one" in text
     assert status(lost_run(by=None))[0] == "forbidden"
 
 
 @pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC, Mode.HYBRID])
 class TestCopiesOnDisks:
     def test_a_replicated_write_may_not_be_lost_in_a_failover(self, mode):
-        run = lost_run(mode, faults=[("kill", ("n1",), 300)], successor="n2", survivor="n2")
+        run = lost_run(mode, faults=[("kill", ("n1",), 300)], successor="n2", final_primary="n2")
         assert status(run)[0] == "forbidden"
 
     def test_a_replicated_write_may_not_be_lost_with_one_disk(self, mode):
-        run = lost_run(mode, faults=[("disk-loss", ("n1",), 300)], successor="n2", survivor="n2")
+        run = lost_run(mode, faults=[("disk-loss", ("n1",), 300)], successor="n2", final_primary="n2")
         found, text = status(run)
         assert found == "forbidden"
-        assert "the contract promises copies on" in text
+        assert "the contract guarantees copies on" in text
 
     def test_a_replicated_write_may_be_lost_with_all_disks(self, mode):
-        run = lost_run(mode, faults=[("disk-loss", NODES, 300)], successor="n2", survivor="n2")
+        run = lost_run(mode, faults=[("disk-loss", NODES, 300)], successor="n2", final_primary="n2")
         assert status(run)[0] == "permitted"
 
     def test_a_power_cut_of_all_nodes_excuses_no_loss(self, mode):
-        run = lost_run(mode, faults=[("power-cut", NODES, 300)], successor="n2", survivor="n2")
+        run = lost_run(mode, faults=[("power-cut", NODES, 300)], successor="n2", final_primary="n2")
         assert status(run)[0] == "forbidden"
 
 
 def test_lost_disks_are_an_excuse_once_every_other_node_is_known_to_have_lacked_the_write():
     wiped = ("disk-loss", ("n1", "n2"), 300)
-    fields = {"successor": "n3", "survivor": "n3"}
+    fields = {"successor": "n3", "final_primary": "n3"}
     assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], **fields))[0] == "permitted"
     found, text = status(lost_run(Mode.SEMI_SYNC, faults=[wiped, ("kill", ("n3",), 500)], **fields))
     assert found == "unproved"
@@ -132,16 +134,16 @@ def test_losing_only_the_replicas_disks_excuses_no_loss():
 
 def test_losing_disks_excuses_no_loss_while_a_sync_set_member_keeps_its_own():
     faults = [("disk-loss", ("n1", "n3"), 300)]
-    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
+    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", final_primary="n2"))[0] == "forbidden"
 
 
 @pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.HYBRID])
 def test_a_promoted_node_that_lacks_a_write_never_held_it_unless_it_has_crashed_since(mode):
-    promotion, fields = ("promote", ("n3",), 500), {"successor": "n3", "survivor": "n3"}
+    promotion, fields = ("promote", ("n3",), 500), {"successor": "n3", "final_primary": "n3"}
     assert status(lost_run(mode, faults=[promotion], **fields))[0] == "permitted"
     found, text = status(lost_run(mode, faults=[("kill", ("n3",), 300), promotion], **fields))
     if mode is Mode.HYBRID:
-        assert found == "permitted", "nobody promises a copy on the third site"
+        assert found == "permitted", "nobody guarantees a copy on the third site"
     else:
         assert found == "unproved"
         assert "n3 had crashed, and may have lost a confirmed copy" in text
@@ -152,8 +154,8 @@ def judge_promotion(mode, aim, *, also_down=(), at=400):
     script = Script(mode, reports=False, failover=Failover.MANUAL)
     script.append(0, at=100, by="n1")
     script.append(1, at=200, by="n1")
-    script.episode("kill", "n1", *also_down, at=300)
-    script.episode("promote", "n2", at=at, aim=aim)
+    script.injection("kill", "n1", *also_down, at=300)
+    script.injection("promote", "n2", at=at, aim=aim)
     script.append(2, at=900, by="n2")
     script.final("n2", {"list-0": [0, 2]})
     return status(script.run("n2"))
@@ -180,12 +182,12 @@ def test_promoting_the_most_advanced_node_does_not_itself_excuse_a_loss():
 
 def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
     faults = [("kill", ("n1",), 300), ("kill", ("n3",), 300), ("promote", ("n2",), 500)]
-    run = lost_run(Mode.QUORUM, faults=faults, successor="n2", survivor="n2")
-    primary, holder, promotion = (replace(each, healing_ns=None, until_ns=None) for each in run.episodes)
+    run = lost_run(Mode.QUORUM, faults=faults, successor="n2", final_primary="n2")
+    primary, holder, promotion = (replace(each, healing_ns=None, until_ns=None) for each in run.injections)
     holder = replace(holder, effects=Kill({"process": "server"}).effects)
     promotion = replace(promotion, aim="most-advanced")
-    assert status(replace(run, episodes=(primary, promotion)))[0] == "forbidden"
-    assert status(replace(run, episodes=(primary, holder, promotion)))[0] == "permitted"
+    assert status(replace(run, injections=(primary, promotion)))[0] == "forbidden"
+    assert status(replace(run, injections=(primary, holder, promotion)))[0] == "permitted"
 
 
 def test_a_former_primary_may_take_writes_after_the_promotion_of_the_most_advanced():
@@ -194,15 +196,15 @@ def test_a_former_primary_may_take_writes_after_the_promotion_of_the_most_advanc
 
 def test_a_promotion_excuses_no_loss_if_the_promoted_node_had_to_hold_the_write():
     faults = [("promote", ("n2",), 300)]
-    assert status(lost_run(Mode.SYNC, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
-    pair = lost_run(Mode.SEMI_SYNC, nodes=("n1", "n2"), faults=faults, successor="n2", survivor="n2")
+    assert status(lost_run(Mode.SYNC, faults=faults, successor="n2", final_primary="n2"))[0] == "forbidden"
+    pair = lost_run(Mode.SEMI_SYNC, nodes=("n1", "n2"), faults=faults, successor="n2", final_primary="n2")
     assert status(pair)[0] == "forbidden"
-    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", survivor="n2"))[0] == "forbidden"
+    assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", final_primary="n2"))[0] == "forbidden"
 
 
 def test_a_node_promoted_after_losing_its_copy_may_lack_the_write():
     lost, promoted = ("disk-loss", ("n2",), 300), ("promote", ("n2",), 500)
-    found, text = status(lost_run(Mode.SYNC, faults=[lost, promoted], successor="n2", survivor="n2"))
+    found, text = status(lost_run(Mode.SYNC, faults=[lost, promoted], successor="n2", final_primary="n2"))
     assert found == "permitted"
     assert "an operator promoted n2, which did not hold the write" in text
     for faults in (
@@ -212,10 +214,12 @@ def test_a_node_promoted_after_losing_its_copy_may_lack_the_write():
         [("disk-loss", ("n2",), 20), promoted],
         [("bit-rot", ("n2",), 110), ("promote", ("n2",), 120)],
     ):
-        run = lost_run(Mode.SYNC, faults=faults, successor="n2", survivor="n2")
+        run = lost_run(Mode.SYNC, faults=faults, successor="n2", final_primary="n2")
         assert status(run)[0] == "forbidden", faults
     pair, cut = ("n1", "n2"), ("power-cut", ("n2",), 300)
-    run = lost_run(Mode.SEMI_SYNC_MEMORY, nodes=pair, faults=[cut, promoted], successor="n2", survivor="n2")
+    run = lost_run(
+        Mode.SEMI_SYNC_MEMORY, nodes=pair, faults=[cut, promoted], successor="n2", final_primary="n2"
+    )
     assert status(run)[0] == "permitted", "what was in memory went with the power"
 
 
@@ -231,7 +235,7 @@ def test_a_node_promoted_after_losing_its_copy_may_lack_the_write():
     ],
 )
 def test_a_power_cut_takes_copies_in_memory_but_not_the_primarys_disk(faults, expected):
-    run = lost_run(Mode.SEMI_SYNC_MEMORY, faults=faults, successor="n3", survivor="n3")
+    run = lost_run(Mode.SEMI_SYNC_MEMORY, faults=faults, successor="n3", final_primary="n3")
     assert status(run)[0] == expected
 
 
@@ -239,9 +243,9 @@ def test_an_unnamed_primary_is_still_assumed_to_hold_the_write_on_disk():
     for wiped, expected in (((), "forbidden"), (("n1",), "unproved"), (NODES, "permitted")):
         script = Script(Mode.SEMI_SYNC_MEMORY, reports=False)
         script.append(1, at=200, by=None)
-        script.episode("power-cut", *NODES, at=300, until=400)
+        script.injection("power-cut", *NODES, at=300, until=400)
         if wiped:
-            script.episode("disk-loss", *wiped, at=500, until=600)
+            script.injection("disk-loss", *wiped, at=500, until=600)
         script.final("n2", {"list-0": []})
         assert status(script.run("n2"))[0] == expected, wiped
 
@@ -251,7 +255,7 @@ def test_an_election_that_gave_up_on_a_primary_may_have_left_out_a_write_of_whic
         script = Script(Mode.SEMI_SYNC_MEMORY, gives_up=True)
         script.bootstrap()
         script.append(1, at=200)
-        script.episode("power-cut", "n2", at=300, until=400)
+        script.injection("power-cut", "n2", at=300, until=400)
         script.elected("n2", 2, at=500, heard=("n2", "n3"), gave_up_on=gave_up_on)
         script.final("n2", {"list-0": []})
         assert status(script.run("n2"))[0] == expected
@@ -261,7 +265,7 @@ def test_a_degraded_write_goes_with_its_primarys_disk():
     for targets, expected in ((("n1",), "permitted"), (("n2",), "forbidden")):
         script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
         script.append(1, at=200, degraded=True)
-        script.episode("disk-loss", *targets, at=300, until=400)
+        script.injection("disk-loss", *targets, at=300, until=400)
         script.append(2, at=900, by="n2")
         script.final("n2", {"list-0": [2]})
         assert status(script.run("n2"))[0] == expected
@@ -271,7 +275,7 @@ def test_a_degraded_write_goes_with_its_primarys_disk():
 def test_a_degraded_write_may_be_lost_when_an_operator_promotes_another_node(node, expected):
     script = Script(Mode.SEMI_SYNC, reports=False, degrades=True)
     script.append(1, at=200, degraded=True)
-    script.episode("promote", node, at=300, until=400)
+    script.injection("promote", node, at=300, until=400)
     script.append(2, at=900, by=node)
     script.final(node, {"list-0": [2]})
     assert status(script.run(node))[0] == expected
@@ -289,7 +293,7 @@ def test_reports_without_log_entries_are_judged_the_same_way():
     quiet = Script(Mode.ASYNC)
     quiet.bootstrap()
     quiet.append(1, at=200)
-    quiet.episode("kill", "n1", at=300, until=400)
+    quiet.injection("kill", "n1", at=300, until=400)
     quiet.final("n1", {"list-0": []})
     assert status(quiet.run("n1"))[0] == "forbidden"
 
@@ -302,4 +306,4 @@ def test_an_election_before_the_write_is_no_failover_after_it_unless_clocks_may_
     script.append(1, at=200, by="n2")
     script.final("n2", {"list-0": []})
     result = Durability().check(replace(script.run("n2"), clock_error_ns=round(0.005 * 1e9)))
-    assert (result.figures["lost"], result.figures[found]) == (1, 1)
+    assert (result.statistics["lost"], result.statistics[found]) == (1, 1)

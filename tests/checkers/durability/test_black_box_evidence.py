@@ -7,7 +7,7 @@ from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.black_box import PROMOTIONS
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
-from harness.api import Failover, Mode, Outcome, Proof, Role, Verdict
+from harness.api import Evidence, Failover, Mode, Outcome, Role, Verdict
 from harness.api.observer import StatusSample
 from tests.support.checkers.recorded_runs import NODES, Script, ms, result_text
 
@@ -16,8 +16,10 @@ FIVE = (*NODES, "n4", "n5")
 
 def cut(script, links, *, at=100, until=5_000):
     """Add a partition whose probes prove that these links are cut."""
-    episode = script.episode("partition", at=at, until=until)
-    script.episodes[-1] = replace(episode, injected=(Proof(what="probes", shown=True, cut=tuple(links)),))
+    injection = script.injection("partition", at=at, until=until)
+    script.injections[-1] = replace(
+        injection, injected=(Evidence(what="probes", shown=True, cut=tuple(links)),)
+    )
 
 
 def apart(one, others):
@@ -35,10 +37,10 @@ def samples(*terms, until=9_000):
     return tuple(found)
 
 
-def ruling(script, survivor, **fields):
-    result = Durability().check(script.run(survivor, **fields))
-    assert result.figures["lost"] == 1
-    return next(name for name in ("permitted", "forbidden", "unproved") if result.figures[name])
+def ruling(script, final_primary, **fields):
+    result = Durability().check(script.run(final_primary, **fields))
+    assert result.statistics["lost"] == 1
+    return next(name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])
 
 
 class TestTooFewCopies:
@@ -85,21 +87,21 @@ class TestTooFewCopies:
     def test_dead_nodes_and_several_faults_add_up(self):
         script = Script(Mode.QUORUM, FIVE, reports=False)
         cut(script, apart("n2", ("n1", "n3", "n4", "n5")), until=1_200)
-        script.episode("kill", "n2", at=1_100, until=3_000)
-        script.episode("pause", "n3", "n4", at=500, until=3_000)
+        script.injection("kill", "n2", at=1_100, until=3_000)
+        script.injection("pause", "n3", "n4", at=500, until=3_000)
         assert self.short(script, returned=2_000)
 
     def test_a_fault_without_evidence_proves_nothing(self):
         script = Script(Mode.QUORUM, reports=False)
-        kill = script.episode("kill", "n2", "n3", at=500, until=3_000)
-        script.episodes[-1] = replace(kill, injected=(Proof(what="they run", shown=False),))
+        kill = script.injection("kill", "n2", "n3", at=500, until=3_000)
+        script.injections[-1] = replace(kill, injected=(Evidence(what="they run", shown=False),))
         assert not self.short(script)
 
     def test_a_write_that_names_no_node_may_have_gone_to_the_majority(self):
         script = Script(Mode.QUORUM, reports=False)
         cut(script, apart("n1", ("n2", "n3")))
         assert not self.short(script, by=None)
-        script.episode("kill", "n2", at=500, until=3_000)
+        script.injection("kill", "n2", at=500, until=3_000)
         assert self.short(script, by=None)
 
     @pytest.mark.parametrize(
@@ -123,7 +125,7 @@ class TestTooFewCopies:
         script = Script(Mode.SEMI_SYNC, reports=False)
         cut(script, apart("n1", ("n2", "n3")))
         script.append(1, at=1_000)
-        script.episode("disk-loss", *NODES, at=2_000, until=3_000)
+        script.injection("disk-loss", *NODES, at=2_000, until=3_000)
         script.final("n2", {"list-0": []})
         assert ruling(script, "n2") == "forbidden"
 
@@ -132,9 +134,9 @@ class TestTooFewCopies:
 @pytest.mark.parametrize("by", ["n2", "n3", None])
 def test_a_promotion_that_every_node_has_heard_of_excuses_no_later_loss(mode, by):
     script = Script(mode, reports=False)
-    script.episode("promote", "n2", at=500)
+    script.injection("promote", "n2", at=500)
     script.append(1, at=5_000, by=by)
-    script.episode("power-cut", *NODES, at=6_000, until=7_000)
+    script.injection("power-cut", *NODES, at=6_000, until=7_000)
     script.final(by or "n2", {"list-0": []})
     terms = [(0, "n1", 1), (600, "n2", 2), *[(3_000, "n3", 3)] * (by == "n3")]
     assert ruling(script, by or "n2", statuses=samples(*terms)) == "forbidden"
@@ -145,9 +147,9 @@ def test_a_promotion_that_every_node_has_heard_of_excuses_no_later_loss(mode, by
 def test_nothing_excuses_a_loss_that_a_later_write_to_the_key_had_shown_before(mode, later):
     script = Script(mode, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
-    script.episode("power-cut", *NODES, at=300, until=400)
+    script.injection("power-cut", *NODES, at=300, until=400)
     script.append(2, at=900)
-    script.episode(*later, at=2_000, until=2_100)
+    script.injection(*later, at=2_000, until=2_100)
     script.final("n2", {"list-0": [2]})
     assert ruling(script, "n2") == "forbidden"
 
@@ -156,9 +158,9 @@ def test_nothing_excuses_a_loss_that_a_later_write_to_the_key_had_shown_before(m
 def test_a_later_write_to_another_key_dates_the_loss_if_the_system_has_one_log(offset, expected):
     script = Script(Mode.ASYNC, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
-    script.episode("power-cut", *NODES, at=300, until=400)
+    script.injection("power-cut", *NODES, at=300, until=400)
     script.append(2, at=900, key="list-1")
-    script.episode("promote", "n2", at=2_000)
+    script.injection("promote", "n2", at=2_000)
     script.final("n2", {"list-0": [], "list-1": [2]})
     statuses = [replace(each, offset=offset) for each in samples((0, "n1", 1), (2_100, "n2", 2))]
     assert ruling(script, "n2", statuses=statuses) == expected
@@ -169,9 +171,9 @@ def test_a_later_write_to_another_key_dates_the_loss_if_the_system_has_one_log(o
 def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_excuse(mode, shown, expected):
     script = Script(mode, reports=False)
     script.append(1, at=200)
-    script.episode("power-cut", *NODES, at=300, until=400)
+    script.injection("power-cut", *NODES, at=300, until=400)
     script.op("get", "list-0", at=1_000, value=shown, node="n1")
-    script.episode("disk-loss", *NODES, at=2_000, until=2_100)
+    script.injection("disk-loss", *NODES, at=2_000, until=2_100)
     script.final("n1", {"list-0": []})
     assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
 
@@ -179,7 +181,7 @@ def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_excu
 def test_a_node_that_the_write_could_not_reach_need_not_show_anything():
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
-    script.episode("promote", "n3", at=1_000)
+    script.injection("promote", "n3", at=1_000)
     script.final("n2", {"list-0": []})
     assert ruling(script, "n2") == "unproved"
     cut(script, apart("n3", ("n1", "n2")))
@@ -191,14 +193,14 @@ def test_promotions_that_were_not_examined_leave_a_loss_open(count, expected):
     script = Script(Mode.SYNC, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
     for number in range(count):
-        script.episode("promote", "n2", at=1_000 + 10 * number)
+        script.injection("promote", "n2", at=1_000 + 10 * number)
     script.final("n2", {"list-0": []})
     assert ruling(script, "n2") == expected
 
 
 def test_a_fault_without_declared_effects_never_proves_that_a_node_was_down():
     script = Script(Mode.SYNC, reports=False)
-    script.episodes = [replace(script.episode("kill", *NODES, at=100, until=5_000), effects=None)]
+    script.injections = [replace(script.injection("kill", *NODES, at=100, until=5_000), effects=None)]
     script.append(1, at=200)
     script.final("n1", {"list-0": []})
     assert ruling(script, "n1") == "unproved"
@@ -208,7 +210,7 @@ def test_a_loss_is_unproved_if_the_disks_were_lost_one_after_the_other():
     script = Script(Mode.SYNC, reports=False)
     script.append(1, at=200)
     for number, node in enumerate(NODES, 1):
-        script.episode("disk-loss", node, at=1_000 * number, until=1_000 * number + 100)
+        script.injection("disk-loss", node, at=1_000 * number, until=1_000 * number + 100)
     script.final("n1", {"list-0": []})
     assert ruling(script, "n1") == "unproved"
 
@@ -217,9 +219,9 @@ def test_promoting_an_isolated_node_excuses_the_loss_whatever_follows():
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
     cut(script, apart("n3", ("n1", "n2")), until=4_000)
     script.append(1, at=200)
-    script.episode("kill", "n1", "n2", at=3_000, until=9_000)
-    script.episode("promote", "n3", at=5_000, aim="most-advanced")
-    script.episode("power-cut", "n3", at=6_000, until=7_000)
+    script.injection("kill", "n1", "n2", at=3_000, until=9_000)
+    script.injection("promote", "n3", at=5_000, aim="most-advanced")
+    script.injection("power-cut", "n3", at=6_000, until=7_000)
     script.final("n3", {"list-0": []})
     assert ruling(script, "n3") == "permitted"
 
@@ -228,10 +230,10 @@ def test_promoting_an_isolated_node_excuses_the_loss_whatever_follows():
 def test_a_read_of_the_promoted_node_decides_whether_its_loss_is_permitted(shown, expected):
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
-    script.episode("promote", "n2", at=1_000)
+    script.injection("promote", "n2", at=1_000)
     if shown is not None:
         script.final("n2", {"list-0": shown}, at=1_010)
-    script.episode("power-cut", "n2", at=3_000, until=4_000)
+    script.injection("power-cut", "n2", at=3_000, until=4_000)
     script.final("n2", {"list-0": []})
     assert ruling(script, "n2", statuses=samples((0, "n1", 1), (1_100, "n2", 2))) == expected
 
@@ -241,17 +243,17 @@ def test_a_blank_primary_may_not_wipe_out_what_its_replicas_hold(shown, expected
     script = Script(Mode.ASYNC, reports=False)
     script.append(1, at=200)
     script.final("n2", {"list-0": shown}, at=500)
-    script.episode("disk-loss", "n1", at=1_000, until=1_100)
+    script.injection("disk-loss", "n1", at=1_000, until=1_100)
     script.final("n1", {"list-0": []})
     assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
 
 
 def test_a_later_write_does_not_date_the_loss_if_it_may_have_gone_to_a_second_primary():
     script = Script(Mode.ASYNC, reports=False, failover=Failover.MANUAL)
-    script.episode("promote", "n2", at=100)
+    script.injection("promote", "n2", at=100)
     script.append(1, at=1_000, by="n2")
     script.append(2, at=2_000, by="n2")
-    script.episode("promote", "n3", at=3_000)
+    script.injection("promote", "n3", at=3_000)
     script.final("n3", {"list-0": [2]})
     alone = samples((0, "n1", 1), (200, "n2", 2), (3_100, "n3", 3))
     rivals = [replace(each, role=Role.PRIMARY, epoch=1) if each.node == "n1" else each for each in alone]
@@ -260,11 +262,11 @@ def test_a_later_write_does_not_date_the_loss_if_it_may_have_gone_to_a_second_pr
 
 
 class TestAsynchronousFailover:
-    def lost(self, *, at=1_000, by="n1", survivor="n1"):
+    def lost(self, *, at=1_000, by="n1", final_primary="n1"):
         script = Script(Mode.ASYNC, reports=False)
         script.append(1, at=at, by=by)
-        script.episode("power-cut", "n1", at=2_000, until=3_000)
-        script.final(survivor, {"list-0": []})
+        script.injection("power-cut", "n1", at=2_000, until=3_000)
+        script.final(final_primary, {"list-0": []})
         return script
 
     @pytest.mark.parametrize("by", ["n1", None])
@@ -293,7 +295,7 @@ class TestAsynchronousFailover:
         assert ruling(script, "n1", statuses=statuses) == "permitted"
 
     def test_the_winning_primary_may_not_lose_a_write_that_it_has_shown(self):
-        script = self.lost(survivor="n2")
+        script = self.lost(final_primary="n2")
         statuses = samples((0, "n1", 1), (2_500, "n2", 2))
         assert ruling(script, "n2", statuses=statuses) == "permitted"
         script.op("peek", ("list-0",), at=1_500, node="n2", value=[[1]], outcome=Outcome.OK)
@@ -301,7 +303,7 @@ class TestAsynchronousFailover:
 
     @pytest.mark.parametrize(("stale_reads", "expected"), [(False, "forbidden"), (True, "permitted")])
     def test_a_former_primary_may_go_on_only_if_nothing_fences_it(self, stale_reads, expected):
-        script = self.lost(at=1_500, survivor="n2")
+        script = self.lost(at=1_500, final_primary="n2")
         script.contract = script.contract.with_reads(stale_reads=stale_reads)
         assert ruling(script, "n2", statuses=samples((0, "n1", 1), (500, "n2", 2))) == expected
 
@@ -315,7 +317,7 @@ def test_a_primary_may_show_an_unanswered_write_alone_only_if_it_may_have_degrad
     cut(script, apart("n1", ("n2", "n3")))
     script.op("append", "list-0", 1, at=200, outcome=Outcome.INFO)
     script.op("get", "list-0", at=900, value=[1], node="n1")
-    script.episode("disk-loss", "n1", at=2_000, until=3_000)
+    script.injection("disk-loss", "n1", at=2_000, until=3_000)
     script.final("n2", {"list-0": []})
     statuses = [
         replace(each, **later) if each.node == "n1" and each.at_ns >= ms(1_000) else each

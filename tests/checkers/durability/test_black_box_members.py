@@ -17,7 +17,7 @@ def lost_run(*faults, alone=True, **contract):
     script.append(0, at=100, by="n1")
     script.append(1, at=3000, by="n1")
     for fault, targets, at in faults:
-        script.episode(fault, *targets.split(), at=at, until=5000)
+        script.injection(fault, *targets.split(), at=at, until=5000)
     script.rescue("n2", NODES)
     script.final("n2", {"list-0": [0]})
     sample = StatusSample(at_ns=ms(2500), node="n1", role=Role.PRIMARY, degraded=alone)
@@ -49,5 +49,5 @@ LOST = ("disk-loss", "n1", 4000)
 )
 def test_a_loss_needs_the_writers_disk_and_the_memory_of_each_member(faults, fields, ruling, too_few_copies):
     run = lost_run(*faults, **fields)
-    assert Durability().check(run).figures[ruling] == 1
+    assert Durability().check(run).statistics[ruling] == 1
     assert count_copies(RunFacts(run)).short.any() == too_few_copies

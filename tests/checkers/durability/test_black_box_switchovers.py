@@ -15,7 +15,7 @@ def judge(mode, *faults, written=200, by="n1", **contract):
     script.append(0, at=100, by="n1")
     script.append(1, at=written, by=by)
     for fault, target, at in faults:
-        script.episode(fault, target, at=at, until=at + 100)
+        script.injection(fault, target, at=at, until=at + 100)
     script.append(2, at=900, by="n2")
     script.final("n2", {"list-0": [0, 2]})
     return next(each.diagnosis for each in Durability().check(script.run("n2")).findings if each.diagnosis)

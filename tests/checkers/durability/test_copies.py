@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from checkers.durability.copies import STORIES, CopiesAtAck
+from checkers.durability.copies import EXPLANATIONS, CopiesAtAck
 from harness.api.contract import Mode
 from harness.api.events import Degraded, Medium, Started
 from harness.verdict import Verdict
@@ -36,7 +36,7 @@ def test_an_acknowledgement_before_the_primarys_flush_is_a_violation():
     script.stored("n1", (1, 1), at=105)
     result = check(script)
     assert result.verdict is Verdict.FAILED
-    assert result.figures == {"judged": 1, "short": 1, "unproved": 0}
+    assert result.statistics == {"judged": 1, "short": 1, "unproved": 0}
     assert "n1 stored the write (disk), 4.000 ms after the answer" in result_text(result)
 
 
@@ -131,7 +131,7 @@ def test_reports_of_ranges_cover_each_entry_in_them():
         script.append(offset, at=100 + offset, entry=(1, offset))
     later_reports(script)
     result = check(script)
-    assert result.figures["short"] == 5
+    assert result.statistics["short"] == 5
     assert "offset 3 of epoch 1" in result_text(result)
     assert "offset 5 of epoch 1" not in result_text(result)
 
@@ -150,7 +150,7 @@ def test_a_copy_counts_though_a_fault_destroyed_it_before_the_reply():
     script.bootstrap()
     script.stored("n1", (1, 1), at=100)
     script.stored("n2", (1, 1), at=100)
-    script.episode("disk-loss", "n2", at=110, until=400)
+    script.injection("disk-loss", "n2", at=110, until=400)
     script.append(1, at=99, returned=200, entry=(1, 1))
     assert check(script).verdict is Verdict.PASSED
 
@@ -165,7 +165,7 @@ def test_a_missing_copy_is_unproved_if_the_node_reported_nothing_afterwards():
     later_reports(script, "n1", "n2")
     result = check(script)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.figures["unproved"] == 1
+    assert result.statistics["unproved"] == 1
     assert "the reports of n3 may be incomplete around then" in result_text(result)
 
 
@@ -193,7 +193,7 @@ def test_a_node_that_was_down_all_the_while_made_no_copy(fault):
     for at, verdict in ((50, Verdict.FAILED), (100.5, Verdict.INCONCLUSIVE)):
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
-        script.episode(fault, "n3", at=at, until=500)
+        script.injection(fault, "n3", at=at, until=500)
         script.write(1, at=100, entry=(1, 1), on=("n1",))
         script.events.append(
             Started(node="n3", at_ns=600_000_000, identity="x", log_epoch=1, log_offset=1, applied=0)
@@ -224,7 +224,7 @@ def test_an_acknowledgement_that_names_no_entry_proves_nothing():
     script.append(2, at=110)
     result = check(script)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.figures["judged"] == 1
+    assert result.statistics["judged"] == 1
     assert "without an epoch and offset in the reply" in result_text(result)
 
 
@@ -237,7 +237,7 @@ def test_systems_without_reports_are_not_judged():
     script.append(1, at=100)
     result = check(script)
     assert result.verdict is Verdict.PASSED
-    assert "not judged" in result.summary
+    assert "not applicable" in result.summary
 
 
 def test_the_primary_is_the_answering_node_or_else_the_leader_of_the_epoch():
@@ -256,7 +256,7 @@ def report_degraded(script, node, in_sync, *, at, epoch=1):
     script.events.append(Degraded(node=node, at_ns=round(at * 1e6), epoch=epoch, in_sync=in_sync))
 
 
-def test_a_degraded_acknowledgement_promises_the_primarys_disk():
+def test_a_degraded_acknowledgement_guarantees_the_primarys_disk():
     for on, verdict in ((("n1",), Verdict.PASSED), (("n2",), Verdict.FAILED)):
         script = Script(Mode.SEMI_SYNC, degrades=True)
         script.bootstrap()
@@ -325,14 +325,14 @@ def test_memory_counts_for_nodes_in_sync_where_it_counts_at_all():
         assert check(script).verdict is verdict
 
 
-def test_writes_beyond_the_first_stories_are_reported_as_ranges():
+def test_writes_beyond_the_first_explanations_are_reported_as_ranges():
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     for offset in [*range(1, 40), *range(50, 60)]:
         script.write(offset, at=100 + offset, entry=(1, offset), on=("n1",))
     later_reports(script)
     result = check(script)
-    assert len(result.findings) == STORIES + 1
+    assert len(result.findings) == EXPLANATIONS + 1
     assert result.findings[-1].title == "39 more: acknowledged with too few copies"
     assert result.findings[-1].lines == ("offsets of epoch 1: 11-39, 50-59",)
 

@@ -8,7 +8,7 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, mixed_script, result_text
 
 
-def check_counter(final, *, log=None, survivor="n1", reports=True, faults=()):
+def check_counter(final, *, log=None, final_primary="n1", reports=True, faults=()):
     """A run with one write, increments by 2 and 3 that were acknowledged, and one by 5 of unknown outcome."""
     script = mixed_script(Mode.ASYNC, reports=reports)
     script.bootstrap()
@@ -18,11 +18,11 @@ def check_counter(final, *, log=None, survivor="n1", reports=True, faults=()):
     script.op("increment", "counter-0", 5, at=130, outcome=Outcome.INFO)
     script.op("increment", "counter-0", 100, at=130, outcome=Outcome.FAIL)
     for fault in faults:
-        script.episode(fault, "n1", at=200, until=300)
+        script.injection(fault, "n1", at=200, until=300)
     if log:
         script.elected("n2", 2, at=500, log=log, heard=("n2", "n3"))
-    script.final(survivor, {"list-0": [0], "counter-0": final})
-    return Durability().check(script.run(survivor))
+    script.final(final_primary, {"list-0": [0], "counter-0": final})
+    return Durability().check(script.run(final_primary))
 
 
 @pytest.mark.parametrize("final", [5, 10])
@@ -45,8 +45,8 @@ def test_no_increment_counts_twice(final):
 
 
 def test_increments_dropped_by_a_failover_need_not_be_in_the_sum():
-    assert check_counter(2, log=(1, 2), survivor="n2").verdict is Verdict.PASSED
-    assert check_counter(1, log=(1, 2), survivor="n2").verdict is Verdict.FAILED
+    assert check_counter(2, log=(1, 2), final_primary="n2").verdict is Verdict.PASSED
+    assert check_counter(1, log=(1, 2), final_primary="n2").verdict is Verdict.FAILED
 
 
 def test_without_reports_any_fault_may_have_led_to_a_failover():
@@ -63,7 +63,7 @@ def test_missing_increments_are_not_blamed_once_a_wiped_node_repeats_an_epoch(ep
     script.write(0, at=100, entry=(1, 1), on=NODES)
     script.elected("n2", 1001, at=200, log=(1, 2), cause=Cause.OPERATOR)
     script.op("increment", "counter-0", 2, at=at, value=2, epoch=epoch, offset=offset, node="n2")
-    script.episode("disk-loss", "n2", at=300, until=400)
+    script.injection("disk-loss", "n2", at=300, until=400)
     if again is not None:
         script.elected("n2", again, at=500, log=(1, 1), cause=Cause.OPERATOR)
     script.final("n2", {"list-0": [0], "counter-0": 0})

@@ -1,6 +1,6 @@
 """Disks that lie about flushes or are damaged: what they excuse, and what they do not.
 
-They are beyond what any mode promises, so a copy on such a disk counts as lost. But whoever still had the write,
+They are beyond what any mode guarantees, so a copy on such a disk counts as lost. But whoever still had the write,
 and was not asked, is asked about it as ever.
 """
 
@@ -29,33 +29,33 @@ def lost_write(mode=Mode.SEMI_SYNC, *, on=("n2",), heard=("n1", "n3"), winner="n
     return script
 
 
-def status(script, survivor="n3"):
-    result = Durability().check(script.run(survivor))
-    assert result.figures["lost"] == 1
-    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.figures[name])
+def status(script, final_primary="n3"):
+    result = Durability().check(script.run(final_primary))
+    assert result.statistics["lost"] == 1
+    (found,) = (name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])
     return found, result_text(result)
 
 
 def lie_and_lose_power(script, *nodes, cut_at=300, lie_until=350):
     for node in nodes:
-        script.episode(LIE, node, at=150, until=lie_until)
-        script.episode("power-cut", node, at=cut_at, until=cut_at + 20)
+        script.injection(LIE, node, at=150, until=lie_until)
+        script.injection("power-cut", node, at=cut_at, until=cut_at + 20)
 
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if mode is not Mode.ASYNC])
 def test_an_election_that_heard_a_node_with_a_lying_disk_may_lose_the_write(mode):
     script = lost_write(mode, on=("n2", "n3") if mode is Mode.SYNC else ("n2",), winner="n1", heard=("n1",))
     lie_and_lose_power(script, "n1")
-    found, story = status(script, "n1")
+    found, explanation = status(script, "n1")
     assert found == "permitted"
-    assert "the disks of n1 lied about flushes, and may have lost the write in a power cut" in story
+    assert "the disks of n1 lied about flushes, and may have lost the write in a power cut" in explanation
 
 
 @pytest.mark.parametrize("fault", ["kill", "disk-loss"])
 def test_without_a_power_cut_a_lie_excuses_nothing(fault):
     script = lost_write()
-    script.episode(LIE, "n1", at=150, until=350)
-    script.episode(fault, "n1", at=300, until=320)
+    script.injection(LIE, "n1", at=150, until=350)
+    script.injection(fault, "n1", at=300, until=320)
     assert status(script)[0] == "forbidden"
 
 
@@ -67,36 +67,36 @@ def test_a_power_cut_after_the_lying_flush_ended_excuses_nothing():
 
 def test_a_lie_that_was_over_before_the_write_excuses_nothing():
     script = lost_write(on=("n1", "n2"), heard=("n3",))
-    script.episode(LIE, "n3", at=10, until=50)
-    script.episode("power-cut", "n3", at=40, until=300)
-    found, story = status(script)
+    script.injection(LIE, "n3", at=10, until=50)
+    script.injection("power-cut", "n3", at=40, until=300)
+    found, explanation = status(script)
     assert found == "forbidden"
-    assert "n1, n2 still held the write" in story
+    assert "n1, n2 still held the write" in explanation
 
 
 def test_a_copy_on_a_node_that_the_election_did_not_hear_must_still_survive():
     script = lost_write(heard=("n3",))
     lie_and_lose_power(script, "n1")
-    found, story = status(script)
+    found, explanation = status(script)
     assert found == "forbidden"
-    assert "n2 still held the write, and n3 was elected without it" in story
+    assert "n2 still held the write, and n3 was elected without it" in explanation
 
 
-def test_the_story_omits_a_lying_disk_that_never_held_the_write():
+def test_the_explanation_omits_a_lying_disk_that_never_held_the_write():
     script = lost_write(on=("n1",), heard=("n3",))
-    script.episode("disk-loss", "n1", at=300, until=320)
+    script.injection("disk-loss", "n1", at=300, until=320)
     lie_and_lose_power(script, "n2")
-    found, story = status(script)
+    found, explanation = status(script)
     assert found == "permitted"
-    assert "the disks of n2 had said" not in story
+    assert "the disks of n2 had said" not in explanation
 
 
 def test_a_loss_is_permitted_if_all_disks_that_held_the_write_had_lied():
     script = lost_write(on=(), heard=("n3",))
     lie_and_lose_power(script, "n1", "n2")
-    found, story = status(script)
+    found, explanation = status(script)
     assert found == "permitted"
-    assert "n1, n2" in story
+    assert "n1, n2" in explanation
 
 
 def test_async_permits_a_loss_if_the_primarys_disk_had_lied():
@@ -108,16 +108,18 @@ def test_async_permits_a_loss_if_the_primarys_disk_had_lied():
 def test_copies_on_damaged_disks_count_as_lost():
     for nodes, expected in ((("n1", "n2"), "permitted"), (("n1",), "forbidden")):
         script = lost_write(on=("n1", "n2"), heard=("n3",))
-        script.episode("bit-rot", *nodes, at=300, until=350)
-        found, story = status(script)
+        script.injection("bit-rot", *nodes, at=300, until=350)
+        found, explanation = status(script)
         assert found == expected
-        assert ("its disk was damaged" if expected == "permitted" else "n2 still held the write") in story
-        assert ("faults destroyed or damaged the disks of" in story) is (expected == "permitted")
+        assert (
+            "its disk was damaged" if expected == "permitted" else "n2 still held the write"
+        ) in explanation
+        assert ("faults destroyed or damaged the disks of" in explanation) is (expected == "permitted")
 
 
 def test_async_permits_a_loss_if_the_primarys_disk_was_damaged():
     script = lost_write(Mode.ASYNC, on=("n1",), winner="n1", heard=("n1",))
-    script.episode("bit-rot", "n1", at=300, until=350)
+    script.injection("bit-rot", "n1", at=300, until=350)
     assert status(script, "n1")[0] == "permitted"
 
 
@@ -135,7 +137,7 @@ def test_a_primary_that_goes_on_without_what_its_disk_has_lost_is_excused():
 
 def test_copies_made_after_the_heal_must_survive():
     script = lost_write(on=("n1", "n2"), heard=("n3",))
-    script.episode("bit-rot", "n1", "n2", at=10, until=50)
+    script.injection("bit-rot", "n1", "n2", at=10, until=50)
     assert status(script)[0] == "forbidden"
 
 
@@ -145,24 +147,24 @@ def test_no_disk_fault_excuses_a_hole_in_the_log(fault):
     script.bootstrap()
     script.write(1, at=200, entry=(1, 3), on=NODES)
     script.write(2, at=210, entry=(1, 4), on=NODES)
-    script.episode(fault, *NODES, at=150, until=350)
-    script.episode("power-cut", *NODES, at=300, until=320)
+    script.injection(fault, *NODES, at=150, until=350)
+    script.injection("power-cut", *NODES, at=300, until=320)
     script.final("n1", {"list-0": [2]})
-    found, story = status(script, "n1")
+    found, explanation = status(script, "n1")
     assert found == "forbidden"
-    assert "a hole in the log" in story
+    assert "a hole in the log" in explanation
 
 
 def test_a_flush_error_that_is_swallowed_excuses_nothing():
     script = lost_write(on=("n2",))
     script.stored("n1", (1, 1), at=990)
-    script.episode("flush-error", "n1", at=150, until=350)
-    script.episode("power-cut", "n1", at=300, until=320)
+    script.injection("flush-error", "n1", at=150, until=350)
+    script.injection("power-cut", "n1", at=300, until=320)
     found, _ = status(script)
     assert found == "forbidden"
     copies = CopiesAtAck().check(script.run("n3"))
     assert copies.verdict is Verdict.FAILED
-    assert copies.figures["short"] == 1
+    assert copies.statistics["short"] == 1
 
 
 def test_a_lying_disk_counts_as_a_copy_while_it_lies():
@@ -174,7 +176,7 @@ def test_a_lying_disk_counts_as_a_copy_while_it_lies():
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
         script.write(1, at=200, entry=(1, 1), on=("n2",))
-        script.episode(LIE, target, at=at, until=350)
+        script.injection(LIE, target, at=at, until=350)
         for node in NODES:
             script.stored(node, (1, 50), at=900)
         assert CopiesAtAck().check(script.run()).verdict is expected, (target, at)
@@ -184,7 +186,7 @@ def test_after_a_lie_copies_count_again():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(1, at=400, entry=(1, 1), on=())
-    script.episode(LIE, "n1", at=150, until=350)
+    script.injection(LIE, "n1", at=150, until=350)
     script.stored("n1", (1, 50), at=900)
     assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
@@ -193,7 +195,7 @@ def test_bit_rot_is_no_excuse_for_an_acknowledgement_without_copies():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(1, at=200, entry=(1, 1), on=())
-    script.episode("bit-rot", "n1", at=150, until=350)
+    script.injection("bit-rot", "n1", at=150, until=350)
     script.stored("n1", (1, 50), at=900)
     assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
@@ -207,8 +209,8 @@ def test_two_primaries_of_an_epoch_may_come_from_a_vote_that_a_disk_has_lost():
         script.elected("n3", 2, at=510, log=(1, 1), heard=("n1", "n3"))
         script.events.append(Started(node="n1", at_ns=1, identity="a", log_epoch=0, log_offset=0, applied=0))
         if lied:
-            script.episode(LIE, "n1", at=150, until=600)
-        script.episode("power-cut", "n1", at=300, until=320)
+            script.injection(LIE, "n1", at=150, until=600)
+        script.injection("power-cut", "n1", at=300, until=320)
         script.final("n2", {"list-0": [1]})
         assert Durability().check(script.run("n2")).verdict is expected
 
@@ -220,8 +222,8 @@ def test_without_reports_a_loss_with_a_lying_disk_is_unproved():
         script.append(0, at=100)
         script.append(1, at=200)
         if lied:
-            script.episode(LIE, "n1", at=150, until=350)
-        script.episode("power-cut", "n1", at=300, until=320)
+            script.injection(LIE, "n1", at=150, until=350)
+        script.injection("power-cut", "n1", at=300, until=320)
         script.final("n1", {"list-0": [0]})
         script.events.clear()
         assert status(script, "n1")[0] == expected
@@ -229,9 +231,9 @@ def test_without_reports_a_loss_with_a_lying_disk_is_unproved():
 
 def test_a_lie_destroys_only_with_the_power_and_damage_lasts_until_the_heal():
     script = Script()
-    script.episode(LIE, "n1", "n2", at=10, until=50)
-    script.episode("power-cut", "n2", at=20, until=30)
-    script.episode("bit-rot", "n3", at=10, until=60)
-    found = [(gone.node, gone.disk, gone.damage) for gone in destructions(script.episodes)]
+    script.injection(LIE, "n1", "n2", at=10, until=50)
+    script.injection("power-cut", "n2", at=20, until=30)
+    script.injection("bit-rot", "n3", at=10, until=60)
+    found = [(gone.node, gone.disk, gone.damage) for gone in destructions(script.injections)]
     assert sorted(found) == [("n2", False, False), ("n2", True, True), ("n3", True, True)]
-    assert {lie.node for lie in lying_disks(script.episodes)} == {"n1", "n2"}
+    assert {lie.node for lie in lying_disks(script.injections)} == {"n1", "n2"}

@@ -18,8 +18,8 @@ from tests.support.checkers.recorded_runs import NODES, Script, effects, result_
 
 
 def rename_faults(script, name, declared):
-    """Give all episodes of a script another name, and these effects."""
-    script.episodes = [replace(each, fault=name, effects=declared) for each in script.episodes]
+    """Give all injections of a script another name, and these effects."""
+    script.injections = [replace(each, fault=name, effects=declared) for each in script.injections]
     return script
 
 
@@ -28,7 +28,7 @@ def lossy(mode, *targets, fault="disk-loss", final=(0, 2)):
     script = Script(mode, reports=False)
     script.append(0, at=100)
     script.append(1, at=200)
-    script.episode(fault, *targets, at=300, until=400)
+    script.injection(fault, *targets, at=300, until=400)
     script.append(2, at=900, by="n1")
     script.final("n1", {"list-0": list(final)})
     return script
@@ -43,36 +43,36 @@ def test_every_built_in_fault_declares_its_effects():
 def test_a_lost_disk_excuses_the_same_under_any_name(mode):
     own = Durability().check(lossy(mode, *NODES).run())
     other = Durability().check(rename_faults(lossy(mode, *NODES), "blackout", effects("disk-loss")).run())
-    assert own.figures["permitted"] == 1
-    assert (other.verdict, other.figures) == (own.verdict, own.figures)
+    assert own.statistics["permitted"] == 1
+    assert (other.verdict, other.statistics) == (own.verdict, own.statistics)
 
 
 def test_a_power_cut_excuses_the_same_under_any_name():
     def judged(name, *declared):
         script = rename_faults(lossy(Mode.SEMI_SYNC_MEMORY, "n2", "n3", fault="power-cut"), name, declared)
-        script.episode("disk-loss", "n1", at=300, until=400)
+        script.injection("disk-loss", "n1", at=300, until=400)
         return Durability().check(script.run())
 
     own, other = judged("power-cut", *effects("power-cut")), judged("blackout", *effects("power-cut"))
-    assert own.figures["permitted"] == 1
-    assert (other.verdict, other.figures) == (own.verdict, own.figures)
-    assert judged("power-cut", Effect.KILLED).figures["permitted"] == 0
+    assert own.statistics["permitted"] == 1
+    assert (other.verdict, other.statistics) == (own.verdict, own.statistics)
+    assert judged("power-cut", Effect.KILLED).statistics["permitted"] == 0
 
 
 def test_the_name_of_a_fault_excuses_nothing():
     run = rename_faults(lossy(Mode.SEMI_SYNC, *NODES), "disk-loss", (Effect.KILLED,)).run()
-    assert Durability().check(run).figures["forbidden"] == 1
+    assert Durability().check(run).statistics["forbidden"] == 1
 
 
 @pytest.mark.parametrize("declared", [effects("disk-loss"), None])
 def test_an_idle_fault_excuses_nothing_whatever_it_could_have_done(declared):
     script = rename_faults(lossy(Mode.SEMI_SYNC, *NODES), "blackout", declared)
-    script.episodes = [
+    script.injections = [
         replace(each, targets=(), spared=each.targets, injected=(idle("nothing there"),))
-        for each in script.episodes
+        for each in script.injections
     ]
     result = checker.apply_undeclared_faults(Durability().check, script.run())
-    assert (result.verdict, result.figures["forbidden"]) == (Verdict.FAILED, 1)
+    assert (result.verdict, result.statistics["forbidden"]) == (Verdict.FAILED, 1)
 
 
 def test_a_subclass_of_a_fault_has_its_effects():
@@ -102,8 +102,8 @@ class TestAFaultWithoutEffects:
     def test_a_loss_that_the_fault_might_excuse_is_unproved(self, mode, targets):
         result = Durability().check(rename_faults(lossy(mode, *targets), "mishap", None).run())
         assert result.verdict is Verdict.INCONCLUSIVE
-        assert result.figures["unproved"] == 1
-        assert "no effects are declared for mishap (episode 1)" in result_text(result)
+        assert result.statistics["unproved"] == 1
+        assert "no effects are declared for mishap (injection 1)" in result_text(result)
 
     def test_a_hole_in_the_log_is_still_a_violation(self):
         script = Script(Mode.ASYNC)
@@ -111,7 +111,7 @@ class TestAFaultWithoutEffects:
         script.write(0, at=100, entry=(1, 1))
         script.write(1, at=200, entry=(1, 2))
         script.write(2, at=300, entry=(1, 3))
-        script.episode("kill", "n1", at=400, until=500)
+        script.injection("kill", "n1", at=400, until=500)
         script.final("n1", {"list-0": [0, 2]})
         result = Durability().check(rename_faults(script, "mishap", None).run())
         assert result.verdict is Verdict.FAILED
@@ -122,7 +122,7 @@ class TestAFaultWithoutEffects:
         script.append(3, at=950, by="n2")
         script.final("n2", {"list-0": [0, 3]})
         result = Durability().check(rename_faults(script, "mishap", None).run("n2"))
-        assert (result.verdict, result.figures["permitted"]) == (Verdict.PASSED, 2)
+        assert (result.verdict, result.statistics["permitted"]) == (Verdict.PASSED, 2)
 
     def test_a_run_without_losses_still_passes(self):
         script = lossy(Mode.SYNC, *NODES, final=(0, 1, 2))

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
 from checkers.durability.waits import Waits, measure
-from harness.api import Mode, Outcome, Proof, Role, Verdict
+from harness.api import Evidence, Mode, Outcome, Role, Verdict
 from harness.api.injection import Stall
 from harness.api.observer import StatusSample
 from tests.support.checkers.recorded_runs import Script, ms, result_text
@@ -14,9 +14,11 @@ from tests.support.checkers.recorded_runs import Script, ms, result_text
 
 def stall(script, *nodes, at=1_000, lasted=299):
     """Add a stall of 300 ms, of which the evidence shows the time that it `lasted`."""
-    episode = script.episode("flush-stall", *nodes, at=at, until=at + 300, aim="+".join(nodes))
-    proofs = (Proof(what="stalled", shown=True, node=node, stall=Stall(for_ns=ms(lasted))) for node in nodes)
-    script.episodes[-1] = replace(episode, injected=tuple(proofs), primary="n1")
+    injection = script.injection("flush-stall", *nodes, at=at, until=at + 300, aim="+".join(nodes))
+    evidence_items = (
+        Evidence(what="stalled", shown=True, node=node, stall=Stall(for_ns=ms(lasted))) for node in nodes
+    )
+    script.injections[-1] = replace(injection, injected=tuple(evidence_items), primary="n1")
 
 
 def accused(script, **fields):
@@ -65,8 +67,8 @@ def test_a_write_that_changes_nothing_needs_no_flush():
 @pytest.mark.parametrize("stalled", ["n1", "n2"])
 def test_a_reply_without_a_name_may_come_from_the_side_of_a_cut_that_can_flush(stalled):
     script = Script(Mode.ASYNC, ("n1", "n2"), reports=False)
-    cut = Proof(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
-    script.episodes[-1] = replace(script.episode("partition", at=100, until=5_000), injected=(cut,))
+    cut = Evidence(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
+    script.injections[-1] = replace(script.injection("partition", at=100, until=5_000), injected=(cut,))
     stall(script, stalled)
     script.append(1, at=1_100, by=None)
     assert not accused(script)
@@ -105,9 +107,9 @@ def test_a_stall_excuses_no_loss():
     script = Script(Mode.SEMI_SYNC_MEMORY, reports=False)
     stall(script, "n2", "n3")
     script.append(1, at=1_100)
-    script.episode("disk-loss", "n1", at=2_000, until=3_000)
+    script.injection("disk-loss", "n1", at=2_000, until=3_000)
     script.final("n2", {"list-0": []})
-    assert Durability().check(script.run("n2")).figures["forbidden"] == 1
+    assert Durability().check(script.run("n2")).statistics["forbidden"] == 1
 
 
 @pytest.mark.parametrize(
@@ -163,9 +165,9 @@ def test_a_leader_may_wait_for_one_more_replica_in_place_of_its_own_disk():
 def test_a_cut_may_fire_a_timeout_until_tcp_has_resent(timeout_s, short):
     script = Script(Mode.SYNC, ("n1", "n2"), reports=False)
     script.contract = script.contract.with_copies(degrades_silently=True)
-    cut = Proof(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
+    cut = Evidence(what="cut", shown=True, cut=(("n1", "n2"), ("n2", "n1")))
     for at in (1_000, 1_550):
-        script.episodes[-1] = replace(script.episode("partition", at=at, until=at + 250), injected=(cut,))
+        script.injections[-1] = replace(script.injection("partition", at=at, until=at + 250), injected=(cut,))
     script.append(1, at=1_580)
     assert accused(script, shortest_timeout_s=timeout_s) is short
 
@@ -176,4 +178,4 @@ def test_writes_that_another_primary_let_through_are_named_as_the_reason():
     stall(script, "n1")
     script.append(1, at=1_100, by="n2")
     own = measure(script.run()).copies[0]
-    assert own.state == "missed" and "a time-out or a failover" in own.evidence
+    assert own.state == "missed" and "a timeout or a failover" in own.evidence

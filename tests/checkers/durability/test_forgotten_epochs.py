@@ -18,12 +18,12 @@ def forgetful_run(
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
-    script.episode("partition", "n1", at=200, until=900)
+    script.injection("partition", "n1", at=200, until=900)
     script.elected("n2", 1102, at=300, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.write(1, at=350, entry=entry, on=on, by="n2" if entry[0] == 1102 else "n1", degraded=True)
     if retried:
         script.write(3, at=360, entry=(1102, 3), on=("n2",), by="n2", degraded=True)
-    script.episode(fault, struck, at=at, until=at + 100)
+    script.injection(fault, struck, at=at, until=at + 100)
     cause = Cause.OPERATOR if heard == ("n2",) else Cause.ELECTION
     script.elected("n2", again, at=700, heard=heard, cause=cause)
     script.truncated("n1", 101, 1, 2, at=1000)
@@ -36,7 +36,7 @@ def forgetful_run(
 @pytest.mark.parametrize(("entry", "on"), [((1102, 2), ("n2",)), ((101, 2), ("n1",))])
 def test_losses_from_a_forgotten_epoch_onwards_are_unproved(again, entry, on):
     result = forgetful_run(entry=entry, on=on, again=again)
-    assert (result.figures["lost"], result.figures["unproved"]) == (2, 2), result_text(result)
+    assert (result.statistics["lost"], result.statistics["unproved"]) == (2, 2), result_text(result)
     assert "n2 had forgotten an epoch, so the order of epochs is unknown" in result_text(result)
     assert result.verdict is Verdict.INCONCLUSIVE
 
@@ -44,17 +44,17 @@ def test_losses_from_a_forgotten_epoch_onwards_are_unproved(again, entry, on):
 @pytest.mark.parametrize("again", [1002, 1102])
 def test_a_retried_write_makes_no_hole_in_a_forgotten_epoch(again):
     result = forgetful_run(entry=(1102, 2), on=("n2",), again=again, retried=True)
-    assert (result.figures["lost"], result.figures["unproved"]) == (2, 2), result_text(result)
+    assert (result.statistics["lost"], result.statistics["unproved"]) == (2, 2), result_text(result)
 
 
 @pytest.mark.parametrize(("epoch", "status"), [(101, "forbidden"), (202, "unproved"), (302, "unproved")])
 def test_losses_in_epochs_below_the_forgotten_one_are_still_judged(epoch, status):
-    """The survivor n1 is primary of 101 all the time, and does not know of the epochs of n2."""
+    """The final primary n1 is primary of 101 all the time, and does not know of the epochs of n2."""
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
     script.elected("n2", 302, at=300, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
-    script.episode("disk-loss", "n2", at=500, until=600)
+    script.injection("disk-loss", "n2", at=500, until=600)
     script.elected("n2", 202, at=700, heard=("n2",), cause=Cause.OPERATOR)
     by = "n1" if epoch == 101 else "n2"
     script.write(1, at=750, entry=(epoch, 2), on=("n1", "n2"), by=by)
@@ -67,11 +67,11 @@ def test_a_write_held_only_by_a_second_primary_may_be_lost_only_with_its_disk(lo
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
-    script.episode("partition", "n1", at=200, until=900)
+    script.injection("partition", "n1", at=200, until=900)
     script.elected("n2", 1102, at=300, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.write(1, at=350, entry=(1102, 2), on=("n2",), by="n2", degraded=True)
     if lost:
-        script.episode("disk-loss", "n2", at=500, until=600)
+        script.injection("disk-loss", "n2", at=500, until=600)
     script.write(2, at=1100, entry=(101, 2), on=("n1", "n2"), by="n1")
     script.final("n1", {"list-0": [0, 2]})
     found, text, _ = judge(script, "n1")
@@ -121,10 +121,10 @@ def test_a_voter_may_have_forgotten_if_its_disk_lied(voter, excused):
     script = Script(Mode.SEMI_SYNC, ("n1", "n2", "n3"), failover=Failover.AUTOMATIC)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
-    script.episode("lying-flush", voter, at=200, until=600)
+    script.injection("lying-flush", voter, at=200, until=600)
     script.elected("n2", 202, at=300, log=(101, 1), heard=("n1", "n2"))
-    script.episode("disk-loss", "n2", at=400, until=450)
-    script.episode("power-cut", voter, at=500, until=550)
+    script.injection("disk-loss", "n2", at=400, until=450)
+    script.injection("power-cut", voter, at=500, until=550)
     script.elected("n2", 202, at=700, log=(101, 1), heard=("n1", "n2"))
     script.final("n2", {"list-0": [0]})
     assert ("n2 began epoch 202 twice" not in result_text(check(script, "n2"))) is excused
@@ -136,10 +136,10 @@ def restarts(*faults, heard=("n2",), lies=(), tolerance_s=0.0):
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
     for fault, at, until in lies:
-        script.episode(fault, "n2", at=at, until=until)
+        script.injection(fault, "n2", at=at, until=until)
     script.elected("n2", 1102, at=300, log=(101, 1), heard=heard)
     for number, fault in enumerate(faults):
-        script.episode(fault, "n2", at=400 + 200 * number, until=450 + 200 * number)
+        script.injection(fault, "n2", at=400 + 200 * number, until=450 + 200 * number)
         script.elected("n2", 1102, at=500 + 200 * number, log=(101, 1), heard=heard)
     script.final("n2", {"list-0": [0]})
     return result_text(Durability().check(replace(script.run("n2"), clock_error_ns=round(tolerance_s * 1e9))))
@@ -176,7 +176,7 @@ def test_the_surviving_epoch_is_the_survivors_latest_not_its_highest():
     script.elected("n2", 202, at=300, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.elected("n2", 302, at=400, log=(202, 2), heard=("n2",), cause=Cause.OPERATOR)
     script.write(1, at=450, entry=(302, 3), on=("n2",), by="n2", degraded=True)
-    script.episode("disk-loss", "n2", at=500, until=600)
+    script.injection("disk-loss", "n2", at=500, until=600)
     script.elected("n2", 202, at=700, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.final("n2", {"list-0": [0]})
     assert judge(script, "n2")[0] == "unproved"

@@ -1,6 +1,6 @@
 """What no contract permits: for each anomaly a run that has it, and a similar run that does not."""
 
-from checkers.durability.integrity import STORIES
+from checkers.durability.integrity import EXPLANATIONS
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
 from harness.api.events import Cause
@@ -9,8 +9,8 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 
 
-def check(script, survivor="n1"):
-    return Durability().check(script.run(survivor))
+def check(script, final_primary="n1"):
+    return Durability().check(script.run(final_primary))
 
 
 def quiet(mode=Mode.QUORUM, **settings):
@@ -167,7 +167,7 @@ def test_a_transaction_seen_by_one_read_and_missed_by_a_later_one_is_partial():
             assert "only a part" in in_two_reads(outcome, first, second)
 
 
-def test_of_two_answers_of_the_survivor_the_later_one_counts():
+def test_of_two_answers_of_the_final_primary_the_later_one_counts():
     assert "only a part" not in in_two_reads(Outcome.INFO, {"a": [], "b": None}, {"b": 2})
     assert "only a part" in in_two_reads(Outcome.INFO, {"a": [], "b": None}, {"a": [1], "b": None})
 
@@ -237,9 +237,9 @@ def test_the_order_of_set_elements_is_not_judged():
 
 def test_many_anomalies_of_one_kind_are_counted():
     script = quiet()
-    for value in range(1, STORIES + 6):
+    for value in range(1, EXPLANATIONS + 6):
         script.op("append", "list-0", value, at=200, outcome=Outcome.FAIL)
-    script.final("n1", {"list-0": list(range(STORIES + 6))})
+    script.final("n1", {"list-0": list(range(EXPLANATIONS + 6))})
     result = check(script)
-    assert len(result.findings) == STORIES + 1
+    assert len(result.findings) == EXPLANATIONS + 1
     assert result.findings[-1].title == "and 5 more of the same kind"

@@ -23,7 +23,7 @@ def test_damage_is_a_violation_unless_a_disk_caused_it(
     second: Inspection, fault: str, verdict: Verdict
 ) -> None:
     script = Script(reports=False)
-    script.episode(fault, "n1", at=10, until=20)
+    script.injection(fault, "n1", at=10, until=20)
     result = Integrity().check(script.run(inspections={"n1": SOUND, "n2": second}))
     assert result.verdict is verdict
     assert ("fsck found damage on n2" in result_text(result) and "page 7" in result_text(result)) is (

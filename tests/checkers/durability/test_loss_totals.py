@@ -7,7 +7,7 @@ import pytest
 
 from checkers.durability import classifier
 from checkers.durability.classification import Classification, LossStatus
-from checkers.durability.lost_writes import STORIES, Durability, LossTotals
+from checkers.durability.lost_writes import EXPLANATIONS, Durability, LossTotals
 from harness.api.contract import Mode
 from tests.support.checkers.recorded_runs import NODES, Script
 
@@ -23,7 +23,7 @@ def loss(number, status, *, id=None):
     return Loss(write=write, classification=Classification(status=status, reason="no reason"))
 
 
-def test_loss_totals_keep_only_the_losses_that_get_a_story():
+def test_loss_totals_keep_only_the_losses_that_get_a_explanation():
     watched = []
 
     def many():
@@ -33,7 +33,7 @@ def test_loss_totals_keep_only_the_losses_that_get_a_story():
             yield each
 
     totals = LossTotals((), many())
-    assert sum(reference() is not None for reference in watched) == 3 * STORIES
+    assert sum(reference() is not None for reference in watched) == 3 * EXPLANATIONS
     assert totals.counts() == {"lost": 300, "forbidden": 100, "unproved": 100, "permitted": 100}
 
 
@@ -59,10 +59,10 @@ def test_the_batch_size_of_loss_lookups_does_not_change_the_result(monkeypatch, 
     script.write(0, at=100, entry=(1, 1), on=NODES)
     for offset in range(2, 20):
         script.write(offset, at=200 + offset, entry=(1, offset))
-    script.episode("kill", "n1", at=300, until=900)
+    script.injection("kill", "n1", at=300, until=900)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
     result = Durability().check(script.run("n2"))
-    assert result.figures["permitted"] == 18
+    assert result.statistics["permitted"] == 18
     monkeypatch.setattr(classifier, "_AT_ONCE", at_once)
     assert Durability().check(script.run("n2")) == result

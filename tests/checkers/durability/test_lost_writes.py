@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from checkers.durability.lost_writes import STORIES, Durability
-from harness.api.contract import Failover, Mode, Promise
+from checkers.durability.lost_writes import EXPLANATIONS, Durability
+from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.events import Cause, Medium
 from harness.history.history import Outcome
 from harness.verdict import Verdict
@@ -20,7 +20,7 @@ def failover(
     script.bootstrap()
     script.write(0, at=100, entry=(1, 2), on=NODES)
     script.write(1, at=200, entry=(1, 3), on=on, memory=memory)
-    script.episode("kill", "n1", at=400, until=900)
+    script.injection("kill", "n1", at=400, until=900)
     script.elected(winner, 2, at=500, log=(1, 2), heard=heard, cause=cause)
     script.write(2, at=600, entry=(2, 4), on=NODES, by=winner)
     script.final(winner, {"list-0": [0, 2]})
@@ -39,7 +39,7 @@ def test_a_write_in_the_final_state_is_not_lost(mode):
     result = check(script)
     assert result.verdict is Verdict.PASSED
     assert result.summary == "1 write acknowledged, 0 lost"
-    assert result.figures["rpo_seconds"] == 0
+    assert result.statistics["rpo_seconds"] == 0
 
 
 def test_writes_of_unknown_outcome_are_not_lost():
@@ -73,7 +73,7 @@ def test_nothing_acknowledged_is_inconclusive():
     assert check(script).verdict is Verdict.INCONCLUSIVE
 
 
-def test_no_survivor_is_inconclusive():
+def test_no_final_primary_is_inconclusive():
     script = Script()
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1))
@@ -81,19 +81,19 @@ def test_no_survivor_is_inconclusive():
     result = check(script, None)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.summary == "1 write acknowledged, not looked for"
-    assert result.figures["looked_for"] == 0 and "lost" not in result.figures
+    assert result.statistics["looked_for"] == 0 and "lost" not in result.statistics
 
 
-def test_no_survivor_is_no_gap_when_no_recovery_is_expected():
+def test_no_final_primary_is_no_gap_when_no_recovery_is_expected():
     script = Script()
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1))
     result = check(script, None, recovered=False, recovery_expected=False)
     assert result.verdict is Verdict.PASSED
     assert "no recovery is expected" in result.summary
-    promise = Promise("no acknowledged write is lost")
-    promised = check(script, None, recovered=False, recovery_expected=False, promise=promise)
-    assert promised.verdict is Verdict.INCONCLUSIVE
+    guarantee = Guarantee("no acknowledged write is lost")
+    guaranteed = check(script, None, recovered=False, recovery_expected=False, guarantee=guarantee)
+    assert guaranteed.verdict is Verdict.INCONCLUSIVE
     assert check(script, None, recovered=None, recovery_expected=False).verdict is Verdict.INCONCLUSIVE
 
 
@@ -146,7 +146,7 @@ def test_async_may_lose_a_suffix_in_a_failover():
     assert status == "permitted"
     assert result.verdict is Verdict.PASSED
     assert "clause failover_suffix" in text
-    assert "episode 1: kill of n1" in text
+    assert "injection 1: kill of n1" in text
 
 
 def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
@@ -203,7 +203,7 @@ def test_async_may_not_lose_in_a_plain_restart(fault):
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1))
     script.write(1, at=200, entry=(1, 2))
-    script.episode(fault, "n1", at=300, until=400)
+    script.injection(fault, "n1", at=300, until=400)
     script.elected("n1", 2, at=500, log=(1, 1), heard=("n1", "n2"))
     script.write(2, at=600, entry=(2, 3))
     script.final("n1", {"list-0": [0, 2]})
@@ -227,14 +227,14 @@ def test_async_may_lose_with_the_primarys_disk():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1))
-    script.episode("disk-loss", "n1", at=300, until=400)
+    script.injection("disk-loss", "n1", at=300, until=400)
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
     script.write(1, at=600, entry=(2, 1))
     script.final("n1", {"list-0": [1]})
     status, text, result = judge(script, "n1")
     assert status == "permitted"
     assert "clause primary_disk_lost" in text
-    assert result.figures["rpo_seconds"] == pytest.approx(0.199)
+    assert result.statistics["rpo_seconds"] == pytest.approx(0.199)
 
 
 def test_a_disk_lost_after_the_election_excuses_nothing():
@@ -242,7 +242,7 @@ def test_a_disk_lost_after_the_election_excuses_nothing():
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1))
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
-    script.episode("disk-loss", "n1", at=700, until=800)
+    script.injection("disk-loss", "n1", at=700, until=800)
     script.final("n1", {"list-0": []})
     assert judge(script, "n1")[0] == "forbidden"
 
@@ -277,7 +277,7 @@ def test_a_forked_epoch_may_be_lost_as_a_whole():
     script.write(0, at=100, entry=(1, 1), on=NODES)
     script.elected("n2", 2, at=200, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=210, entry=(2, 2), on=("n2",), by="n2")
-    script.episode("kill", "n2", at=220, until=900)
+    script.injection("kill", "n2", at=220, until=900)
     script.elected("n3", 3, at=300, log=(1, 1), heard=("n1", "n3"))
     script.write(2, at=310, entry=(3, 2), on=("n3",), by="n3")
     script.final("n3", {"list-0": [0, 2]})
@@ -328,31 +328,31 @@ class TestCopiesOnDisks:
         script = failover(mode, on=on, heard=("n2",), winner="n2" if "n2" not in on else "n3")
         if "n2" in on:
             script = failover(mode, on=on, heard=("n3",), winner="n3")
-        survivor = "n3" if "n2" in on else "n2"
-        status, text, _ = judge(script, survivor)
+        final_primary = "n3" if "n2" in on else "n2"
+        status, text, _ = judge(script, final_primary)
         assert status == "forbidden"
-        assert (f"{survivor} had the write" if survivor in on else "still held the write") in text
+        assert (f"{final_primary} had the write" if final_primary in on else "still held the write") in text
 
     def test_a_replicated_write_may_be_lost_with_the_disks_of_all_holders(self, mode, on):
         script = Script(mode)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=on)
         for moment, node in enumerate(on):
-            script.episode("disk-loss", node, at=300 + 10 * moment, until=800)
+            script.injection("disk-loss", node, at=300 + 10 * moment, until=800)
         winner = next(node for node in (*NODES[::-1],) if node not in on or mode is Mode.SYNC)
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
         status, text, result = judge(script, winner)
         assert status == "permitted"
         assert "clause holders_disks_lost" in text
-        assert result.figures["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
+        assert result.statistics["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
 
     def test_a_replicated_write_may_not_be_lost_with_all_holders_disks_but_one(self, mode, on):
         script = Script(mode)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=on)
         for node in on[:-1]:
-            script.episode("disk-loss", node, at=300, until=800)
+            script.injection("disk-loss", node, at=300, until=800)
         winner = on[0]
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
@@ -364,7 +364,7 @@ class TestCopiesOnDisks:
         script = Script(mode)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=on)
-        script.episode("power-cut", *NODES, at=300, until=400)
+        script.injection("power-cut", *NODES, at=300, until=400)
         script.elected("n1", 2, at=500, log=(0, 0), heard=("n1",))
         script.final("n1", {"list-0": []})
         assert judge(script, "n1")[0] == "forbidden"
@@ -396,12 +396,12 @@ def test_a_write_with_too_few_copies_is_never_excused():
     script.write(0, at=100, entry=(1, 1), on=("n1",))
     for node in NODES:
         script.stored(node, (1, 50), at=250)
-    script.episode("disk-loss", "n1", at=300, until=800)
+    script.injection("disk-loss", "n1", at=300, until=800)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
     status, text, _ = judge(script)
     assert status == "forbidden"
-    assert "fewer copies than promised" in text
+    assert "fewer copies than guaranteed" in text
 
 
 def test_a_copy_restored_after_a_wipe_must_survive_again():
@@ -409,10 +409,10 @@ def test_a_copy_restored_after_a_wipe_must_survive_again():
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=("n1", "n2"))
-        script.episode("disk-loss", "n2", at=300, until=350)
+        script.injection("disk-loss", "n2", at=300, until=350)
         if again:
             script.stored("n2", (1, 1), at=again)
-        script.episode("disk-loss", "n1", at=420, until=480)
+        script.injection("disk-loss", "n1", at=420, until=480)
         script.elected("n3", 2, at=500, log=(0, 0), heard=("n3",))
         script.final("n3", {"list-0": []})
         assert judge(script, "n3")[0] == status
@@ -424,7 +424,7 @@ def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
     script.write(0, at=100, entry=(1, 1), on=("n1", "n2"))
     script.elected("n2", 2, at=200, log=(1, 1), heard=("n1", "n2"))
     script.stored("n3", (2, 1), last=2, at=250)
-    script.episode("disk-loss", "n1", "n2", at=300, until=480)
+    script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n1", 3, at=500, log=(0, 0), heard=("n1",))
     script.final("n1", {"list-0": []})
     status, text, _ = judge(script, "n1")
@@ -437,7 +437,7 @@ def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=("n1", "n2"))
-    script.episode("disk-loss", "n1", "n2", at=300, until=480)
+    script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n3", 2, at=300.5, log=(0, 0), heard=("n3",))
     script.final("n3", {"list-0": []})
     assert judge(script, "n3")[0] == "permitted"
@@ -496,11 +496,11 @@ def memory_run(
     script.write(1, at=200, entry=(1, 2), on=("n1",), memory=("n2",))
     if flushed_at:
         script.stored("n2", (1, 2), at=flushed_at)
-    script.episode("kill", "n1", at=300, until=900)
+    script.injection("kill", "n1", at=300, until=900)
     if cut:
-        script.episode("power-cut", *cut, at=310, until=400)
+        script.injection("power-cut", *cut, at=310, until=400)
     if wiped:
-        script.episode("disk-loss", *wiped, at=310, until=400)
+        script.injection("disk-loss", *wiped, at=310, until=400)
     winner = "n2" if "n2" in heard else "n3"
     script.elected(winner, 2, at=500, log=(1, 1), heard=heard, gave_up_on=gave_up_on)
     script.final("n2" if "n2" in heard else "n3", {"list-0": [0]})
@@ -535,8 +535,10 @@ def test_a_write_in_replica_memory_may_be_lost_with_the_power_and_the_primarys_d
     status, text, result = judge(memory_run(wiped=("n1",)))
     assert status == "permitted"
     assert "clause unflushed_copies_lost" in text
-    assert "n2 may have lost its copy: the power failed before the node reported a flush (episode 2)" in text
-    assert result.figures["rpo_seconds"] == pytest.approx(0.109)
+    assert (
+        "n2 may have lost its copy: the power failed before the node reported a flush (injection 2)" in text
+    )
+    assert result.statistics["rpo_seconds"] == pytest.approx(0.109)
 
 
 def test_a_copy_that_is_stored_and_lost_repeatedly_is_summarized_in_a_few_lines():
@@ -544,7 +546,7 @@ def test_a_copy_that_is_stored_and_lost_repeatedly_is_summarized_in_a_few_lines(
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
     script.write(1, at=200, entry=(1, 2), on=("n1", "n2"))
-    script.episode("pause", "n1", at=300, until=900)
+    script.injection("pause", "n1", at=300, until=900)
     script.elected("n3", 2, at=400, log=(1, 1), heard=("n2", "n3"))
     for at in range(500, 900, 20):
         script.truncated("n2", 1, 2, 2, at=at)
@@ -564,7 +566,7 @@ def test_an_election_that_gives_up_on_the_primary_must_hear_all_other_holders(ag
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=script.contract.nodes)
     script.write(1, at=200, entry=(1, 2), on=("n1",), memory=("n2", "n3"))
-    script.episode("power-cut", "n2", "n3", at=310, until=400)
+    script.injection("power-cut", "n2", "n3", at=310, until=400)
     if again:
         script.stored("n2", (1, 2), at=410)
     script.elected("n5", 2, at=500, log=(1, 1), heard=("n3", "n4", "n5"), gave_up_on="n1")
@@ -608,7 +610,7 @@ def degraded_run(*, later=(), covered=False, wiped=("n1",), cause=Cause.ELECTION
         script.stored(node, (1, 2), at=220)
     if covered:
         script.write(2, at=230, entry=(1, 3), on=("n1", *later))
-    script.episode("disk-loss", *wiped, at=300, until=400)
+    script.injection("disk-loss", *wiped, at=300, until=400)
     script.elected("n2", 2, at=500, log=(1, 1), heard=heard, cause=cause)
     script.final("n2", {"list-0": [0]})
     return script
@@ -618,7 +620,7 @@ def test_a_degraded_write_may_be_lost_with_the_copies_that_it_had():
     status, text, result = judge(degraded_run())
     assert status == "permitted"
     assert "marked as degraded" in text
-    assert result.figures["degraded"] == 1
+    assert result.statistics["degraded"] == 1
 
 
 def test_losing_an_unrelated_disk_does_not_excuse_losing_a_degraded_write():
@@ -636,7 +638,7 @@ def test_later_copies_of_a_write_must_survive_unless_it_was_validly_degraded(deg
     script.write(0, at=100, entry=(1, 1), on=NODES)
     script.write(1, at=200, entry=(1, 2), on=("n1", "n2"), degraded=degraded)
     script.stored("n3", (1, 2), at=220)
-    script.episode("disk-loss", "n1", "n2", at=300, until=400)
+    script.injection("disk-loss", "n1", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2",))
     script.final("n2", {"list-0": [0]})
     status, text, _ = judge(script)
@@ -650,7 +652,7 @@ def test_an_election_that_hears_a_later_copy_of_a_degraded_write_must_keep_it():
 
 def test_a_later_full_acknowledgement_covers_a_degraded_one():
     result = check(degraded_run(later=("n3",), covered=True, heard=("n2",)), "n2")
-    assert result.figures["forbidden"] == 2
+    assert result.statistics["forbidden"] == 2
 
 
 def test_a_full_acknowledgement_in_the_next_epoch_covers_a_degraded_one():
@@ -662,10 +664,10 @@ def test_a_full_acknowledgement_in_the_next_epoch_covers_a_degraded_one():
         script.stored("n3", (1, 2), at=220)
         script.elected("n1", 2, at=250, log=log, heard=("n1",))
         script.write(2, at=260, entry=(2, 3), on=("n1", "n2"), key="other")
-        script.episode("disk-loss", "n1", at=300, until=400)
+        script.injection("disk-loss", "n1", at=300, until=400)
         script.elected("n2", 3, at=500, log=(1, 1), heard=("n2",))
         script.final("n2", {"list-0": [0]})
-        assert check(script, "n2").figures[status] == 1
+        assert check(script, "n2").statistics[status] == 1
 
 
 def test_an_operator_may_promote_a_node_that_missed_degraded_writes():
@@ -673,7 +675,7 @@ def test_an_operator_may_promote_a_node_that_missed_degraded_writes():
     assert status == "permitted"
 
 
-# Splits, transactions, figures, stories
+# Splits, transactions, figures, explanations
 
 
 def test_two_primaries_of_one_epoch_are_a_violation():
@@ -705,8 +707,8 @@ def test_two_primaries_are_inconclusive_if_a_lying_disk_may_have_lost_a_vote(
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
     if lie_at is not None:
-        script.episode("lying-flush", "n1", at=lie_at, until=300)
-    script.episode("power-cut", "n1", at=cut_at, until=cut_at)
+        script.injection("lying-flush", "n1", at=lie_at, until=300)
+    script.injection("power-cut", "n1", at=cut_at, until=cut_at)
     script.elected("n2", 2, at=200, log=(1, 1), heard=("n1", "n2"))
     script.elected("n3", 2, at=210, log=(1, 1), heard=("n1", "n3"))
     script.final("n2", {"list-0": [0]})
@@ -742,39 +744,44 @@ def test_a_lost_transaction_is_one_lost_operation():
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0], "a": [], "bb": []})
     result = check(script, "n2")
-    assert result.figures["lost"] == result.figures["permitted"] == result.figures["rpo_operations"] == 1
-    assert result.figures["rpo_bytes"] == len("a") + 8 + len("bb") + 8
+    assert (
+        result.statistics["lost"]
+        == result.statistics["permitted"]
+        == result.statistics["rpo_operations"]
+        == 1
+    )
+    assert result.statistics["rpo_bytes"] == len("a") + 8 + len("bb") + 8
 
 
 def test_the_age_of_the_oldest_loss_counts_from_the_fault():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
-    script.episode("partition", "n1", at=150, until=900)
+    script.injection("partition", "n1", at=150, until=900)
     script.write(1, at=200, entry=(1, 2))
     script.write(2, at=300, entry=(1, 3))
-    script.episode("kill", "n1", at=400, until=900)
-    script.episode("promote", "n2", at=490)
+    script.injection("kill", "n1", at=400, until=900)
+    script.injection("promote", "n2", at=490)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.final("n2", {"list-0": [0]})
     result = check(script, "n2")
-    assert result.figures["lost"] == 2
-    assert result.figures["rpo_seconds"] == pytest.approx(0.4 - 0.201)
+    assert result.statistics["lost"] == 2
+    assert result.statistics["rpo_seconds"] == pytest.approx(0.4 - 0.201)
 
 
 def test_the_rpo_of_writes_acknowledged_during_the_fault_counts_from_the_last_one():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
-    script.episode("partition", "n1", at=150, until=900)
+    script.injection("partition", "n1", at=150, until=900)
     script.write(1, at=200, entry=(1, 2))
     script.write(2, at=330, entry=(1, 3))
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
-    assert check(script, "n2").figures["rpo_seconds"] == pytest.approx(0.13)
+    assert check(script, "n2").statistics["rpo_seconds"] == pytest.approx(0.13)
 
 
-def test_the_story_of_a_loss_is_in_time_order():
+def test_the_explanation_of_a_loss_is_in_time_order():
     _, text, _ = judge(failover(Mode.ASYNC))
     lines = text.splitlines()
     start = next(index for index, line in enumerate(lines) if "list-0=1 was acknowledged and is lost" in line)
@@ -782,7 +789,7 @@ def test_the_story_of_a_loss_is_in_time_order():
         "0.200 s: called: list-0=1",
         "0.201 s: n1 held the write on disk",
         "0.201 s: acknowledged by n1 as offset 3 of epoch 1",
-        "0.400 s: episode 1: kill of n1, until 0.900 s",
+        "0.400 s: injection 1: kill of n1, until 0.900 s",
         "0.500 s: n2 became primary of epoch 2 (election), having heard n2, n3; "
         "its log ended with offset 2 of epoch 1",
         "permitted: after a failover to n2: the election for epoch 2 heard n2, n3, and none held the write "
@@ -790,7 +797,7 @@ def test_the_story_of_a_loss_is_in_time_order():
     ]
 
 
-def test_the_gravest_stories_come_first_and_the_rest_is_counted():
+def test_the_gravest_explanations_come_first_and_the_rest_is_counted():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
@@ -803,7 +810,7 @@ def test_the_gravest_stories_come_first_and_the_rest_is_counted():
     assert result.verdict is Verdict.FAILED
     assert result.findings[0].verdict is Verdict.FAILED
     assert "list-0=5" in result.findings[0].title
-    assert len(result.findings) == STORIES + 1
+    assert len(result.findings) == EXPLANATIONS + 1
     assert result.findings[-1].title == "18 more: acknowledged and lost, permitted"
     assert result.findings[-1].lines == ("offsets of epoch 1: 12-29",)
 
@@ -818,11 +825,11 @@ def test_clocks_of_the_machines_may_differ_by_the_tolerance():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=499)
     run = script.run("n2")
-    assert Durability().check(run).figures["forbidden"] == 1
-    assert Durability().check(replace(run, clock_error_ns=round(0.002 * 1e9))).figures["permitted"] == 1
+    assert Durability().check(run).statistics["forbidden"] == 1
+    assert Durability().check(replace(run, clock_error_ns=round(0.002 * 1e9))).statistics["permitted"] == 1
 
 
-def test_memory_does_not_count_where_disks_are_promised():
+def test_memory_does_not_count_where_disks_are_guaranteed():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=300, medium=Medium.MEMORY)
     assert judge(script)[0] == "permitted"
@@ -832,7 +839,7 @@ def test_an_acknowledgement_that_names_no_node_is_attributed_to_the_epochs_prima
     script = Script(Mode.ASYNC)
     script.bootstrap("n1")
     script.write(0, at=100, entry=(1, 1), on=("n1",), by=None)
-    script.episode("disk-loss", "n1", at=300, until=400)
+    script.injection("disk-loss", "n1", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
     status, text, _ = judge(script)
@@ -845,8 +852,8 @@ def test_a_lost_disk_plus_a_power_cut_is_excused_as_a_loss_of_unflushed_copies()
     script = Script(Mode.SEMI_SYNC_MEMORY)
     script.bootstrap()
     script.write(0, at=200, entry=(1, 1), on=("n1",), memory=("n2",))
-    script.episode("disk-loss", "n1", at=300, until=400)
-    script.episode("power-cut", "n2", at=300, until=400)
+    script.injection("disk-loss", "n1", at=300, until=400)
+    script.injection("power-cut", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
     status, text, _ = judge(script)
@@ -859,13 +866,13 @@ def test_a_disk_lost_within_the_clock_error_after_the_election_excuses_the_loss(
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=("n1", "n2"))
-        script.episode("disk-loss", "n1", "n2", at=510, until=600)
+        script.injection("disk-loss", "n1", "n2", at=510, until=600)
         script.elected("n3", 2, at=500, log=(0, 0), heard=("n3",))
         script.final("n3", {"list-0": []})
         assert (
             Durability()
             .check(replace(script.run("n3"), clock_error_ns=round(tolerance_s * 1e9)))
-            .figures[figure]
+            .statistics[figure]
             == 1
         )
 
@@ -880,6 +887,6 @@ def test_the_survivors_error_about_a_missing_key_is_reported_with_the_loss():
     assert "no such key" not in result_text(check(script)), "nothing was lost with it"
     script.op("peek", ("list-0",), at=STOPPED + 300, node="n1", value=[[]], error="no such table")
     result = check(script)
-    assert (result.verdict, result.figures["lost"]) == (Verdict.FAILED, 1)
+    assert (result.verdict, result.statistics["lost"]) == (Verdict.FAILED, 1)
     assert result.summary.endswith("; in the end n1 says: no such table")
     assert "in the end n1 says that list-0 does not exist: no such table" in result_text(result)

@@ -19,8 +19,8 @@ steps = st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 3), st.integer
 
 
 def disagreements(world: World) -> list[str]:
-    survivor = world.finish()
-    run = world.script.run(survivor)
+    final_primary = world.finish()
+    run = world.script.run(final_primary)
     facts = RunFacts(run)
     classifier = LossClassifier(facts)
     found = {

@@ -39,11 +39,11 @@ class Recorded:
     def stores(self, life: int, first: int, last: int) -> None:
         self.says(life, after=5000, event="stored", epoch=1, first=first, last=last, medium="disk")
 
-    def reported(self, folder: Path) -> Reported:
-        """Have it recorded in a run's folder, with a comparison of the clocks once a second, and read it."""
+    def reported(self, directory: Path) -> Reported:
+        """Have it recorded in a run's directory, with a comparison of the clocks once a second, and read it."""
         recorder = EvidenceRecorder()
         with Spool() as spool:
-            recorder.start(spool, folder, NODES, ORIGIN)
+            recorder.start(spool, directory, NODES, ORIGIN)
             for number, (shown, at) in enumerate(LIVES):
                 for second in range(10):
                     compared = ClockSample(
@@ -57,7 +57,7 @@ class Recorded:
                 recorder.take("n2", heard_ns, line)
             recorder.close()
         system = ReferenceSystem(SystemConfig(mode=Mode.QUORUM, nodes=NODES, settings={}, seed=1))
-        return node_events.read(folder, NODES, system, ORIGIN)
+        return node_events.read(directory, NODES, system, ORIGIN)
 
 
 def judge(reported: Reported) -> tuple[Verdict, str]:

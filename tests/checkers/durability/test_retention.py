@@ -5,7 +5,7 @@ import pytest
 from checkers.durability.node_logs import Retention
 from harness.api.contract import Mode
 from harness.api.events import Damaged, Medium, Started
-from harness.api.machine import Death
+from harness.api.machine import UnexpectedExit
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms
 
@@ -20,7 +20,7 @@ def report_start(script, last, *, at, epoch=1, identity="disk a"):
     )
 
 
-def story(last, *, epoch=1, identity="disk a"):
+def explanation(last, *, epoch=1, identity="disk a"):
     """n2 reports entries 1 to 9 of epoch 1 on disk and entry 10 in memory, and starts again with `last`."""
     script = Script(Mode.QUORUM)
     report_start(script, 0, at=1, epoch=0)
@@ -33,7 +33,7 @@ def story(last, *, epoch=1, identity="disk a"):
 
 @pytest.mark.parametrize("last", [0, 5, 8])
 def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
-    result = judge(story(last))
+    result = judge(explanation(last))
     assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
     assert finding.title == "n2 started without entry 9 of epoch 1, which had been on its disk"
@@ -43,7 +43,7 @@ def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
 
 @pytest.mark.parametrize("last", [9, 10, 12])
 def test_a_restarted_node_with_all_its_durable_entries_passes(last):
-    result = judge(story(last))
+    result = judge(explanation(last))
     assert (result.verdict, result.summary) == (
         Verdict.PASSED,
         "all durable entries survived 1 restart",
@@ -60,15 +60,15 @@ def test_entries_reported_again_at_the_restart_do_not_hide_missing_ones():
 
 
 def test_an_entry_of_another_epoch_does_not_replace_a_durable_one():
-    assert judge(story(9, epoch=3)).verdict is Verdict.FAILED
+    assert judge(explanation(9, epoch=3)).verdict is Verdict.FAILED
 
 
 def test_a_node_with_a_new_disk_need_not_retain_entries():
-    assert judge(story(0, identity="disk b")).verdict is Verdict.PASSED
+    assert judge(explanation(0, identity="disk b")).verdict is Verdict.PASSED
 
 
 def test_truncated_entries_need_not_be_retained():
-    script = story(6)
+    script = explanation(6)
     script.truncated("n2", 1, 7, 9, at=100)
     assert judge(script).verdict is Verdict.PASSED
     script.stored("n2", (3, 7), at=101)
@@ -77,49 +77,49 @@ def test_truncated_entries_need_not_be_retained():
 
 
 def test_the_log_reported_at_a_restart_must_be_retained_from_then_on():
-    script = story(8)
+    script = explanation(8)
     script.stored("n2", (1, 1), last=8, at=500)
     report_start(script, 8, at=900)
     assert len(judge(script).findings) == 1
 
 
 def test_retention_is_not_judged_without_reports():
-    script = story(0)
+    script = explanation(0)
     script.reports = False
-    assert "not judged" in judge(script).summary
+    assert "not applicable" in judge(script).summary
 
 
 def test_a_faulty_disk_excuses_missing_entries():
-    script = story(0)
-    script.episode("lying-flush", "n2", at=50, until=60)
+    script = explanation(0)
+    script.injection("lying-flush", "n2", at=50, until=60)
     assert judge(script).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("fault", ["lying-flush", "kill", "power-cut", "flush-error", "bit-rot"])
 def test_other_faults_and_faults_of_other_nodes_excuse_no_missing_entry(fault):
-    script = story(0)
-    script.episode(fault, "n1" if fault == "lying-flush" else "n2", at=50, until=60)
+    script = explanation(0)
+    script.injection(fault, "n1" if fault == "lying-flush" else "n2", at=50, until=60)
     assert judge(script).verdict is Verdict.FAILED
 
 
 def test_rot_may_only_be_taken_for_a_torn_tail_when_the_power_was_cut():
-    script = story(8)
-    script.episode("bit-rot", "n2", at=50, until=60)
-    script.episode("power-cut", "n2", at=70, until=80)
+    script = explanation(8)
+    script.injection("bit-rot", "n2", at=50, until=60)
+    script.injection("power-cut", "n2", at=70, until=80)
     assert judge(script).verdict is Verdict.PASSED
 
 
 def refusing(*faults, strangers=False, **fields):
-    script = story(9)
+    script = explanation(9)
     for fault, node in faults:
-        script.episode(fault, node, at=600, until=610)
+        script.injection(fault, node, at=600, until=610)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
     return judge(script, strangers=strangers, **fields)
 
 
 def test_refusing_a_real_disk_is_inconclusive_since_others_may_have_damaged_it():
     assert refusing(strangers=True).verdict is Verdict.INCONCLUSIVE
-    assert judge(story(0), strangers=True).verdict is Verdict.FAILED
+    assert judge(explanation(0), strangers=True).verdict is Verdict.FAILED
 
 
 def test_refusing_a_sealed_disk_is_a_violation_unless_a_fault_damaged_it():
@@ -135,10 +135,14 @@ def test_refusing_a_sealed_disk_is_a_violation_unless_a_fault_damaged_it():
         ("n1", 700, Verdict.FAILED),
     ],
 )
-def test_an_earlier_death_of_the_node_makes_refusing_its_disk_inconclusive(node, at_ms, verdict):
-    death = Death(node=node, process="store", at_ns=ms(at_ms), status=74, last_line="", log="")
-    assert refusing(strangers=True, sealed=True, deaths=(death,)).verdict is verdict
-    assert refusing(deaths=(death,)).verdict is Verdict.FAILED, "there are no strangers in a simulation"
+def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclusive(node, at_ms, verdict):
+    unexpected_exit = UnexpectedExit(
+        node=node, process="store", at_ns=ms(at_ms), status=74, last_line="", log=""
+    )
+    assert refusing(strangers=True, sealed=True, unexpected_exits=(unexpected_exit,)).verdict is verdict
+    assert refusing(unexpected_exits=(unexpected_exit,)).verdict is Verdict.FAILED, (
+        "there are no strangers in a simulation"
+    )
 
 
 def test_a_node_that_refuses_a_sound_disk_is_blamed():
@@ -154,8 +158,8 @@ def test_a_node_may_refuse_a_damaged_disk(fault):
 
 
 def test_a_fault_within_the_clock_error_excuses_the_node():
-    script = story(9)
+    script = explanation(9)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
-    script.episode("bit-rot", "n2", at=905, until=950)
+    script.injection("bit-rot", "n2", at=905, until=950)
     assert judge(script).verdict is Verdict.FAILED
     assert judge(script, clock_error_ns=ms(6)).verdict is Verdict.PASSED

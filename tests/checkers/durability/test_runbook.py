@@ -25,7 +25,7 @@ def judge_rescue(mode, *, wiped, reached=NODES, reports=True):
     script.write(0, at=100, entry=(1, 2), on=NODES)
     script.write(1, at=200, entry=(1, 3), on=COPIES[mode])
     for number, node in enumerate(wiped):
-        script.episode("disk-loss", node, at=300 + number, until=900)
+        script.injection("disk-loss", node, at=300 + number, until=900)
     script.rescue("n3", reached)
     script.elected("n3", 2, at=STOPPED + 11, log=(1, 2), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [0]})
@@ -74,18 +74,18 @@ def test_a_system_that_repairs_in_place_needs_an_operator_once_disk_faults_leave
     fault, counted, needed
 ):
     script = Script(Mode.SYNC, ("n1", "n2"), failover=Failover.WITNESS)
-    script.episode(fault, "n1", at=300, until=900)
+    script.injection(fault, "n1", at=300, until=900)
     contract = script.contract.with_copies(resync_invalidates_copy=True)
-    assert (runbook.reason(contract, script.episodes, (), counted=counted) is not None) is needed
-    assert runbook.reason(script.contract, script.episodes, (), counted=counted) is None
+    assert (runbook.reason(contract, script.injections, (), counted=counted) is not None) is needed
+    assert runbook.reason(script.contract, script.injections, (), counted=counted) is None
 
 
 @pytest.mark.parametrize(("fault", "needed"), [("disk-loss", True), ("kill", False)])
 def test_a_system_that_limits_lag_may_need_an_operator_after_a_lost_disk(fault, needed):
     script = Script(Mode.ASYNC, ("n1", "n2", "n3"))
-    script.episode(fault, "n1", at=300, until=900)
+    script.injection(fault, "n1", at=300, until=900)
     assert (
-        runbook.reason(script.contract.with_failover(refuses_lagging_replicas=True), script.episodes, ())
+        runbook.reason(script.contract.with_failover(refuses_lagging_replicas=True), script.injections, ())
         is not None
     ) is needed
-    assert runbook.reason(script.contract, script.episodes, ()) is None
+    assert runbook.reason(script.contract, script.injections, ()) is None

@@ -40,7 +40,7 @@ def test_entries_that_the_primary_holds_must_not_be_truncated():
         "0.200 s: n1 cut off offsets 2 to 4 of epoch 1",
     )
     assert result.summary == "of 1 truncation, 1 removed what the current primary held"
-    assert result.figures == {"cuts": 1, "wrong": 1, "unproved": 0}
+    assert result.statistics == {"cuts": 1, "wrong": 1, "unproved": 0}
 
 
 def test_entries_that_the_new_primary_wrote_must_not_be_truncated():
@@ -66,9 +66,9 @@ def test_a_truncation_is_judged_against_the_primary_that_the_node_then_followed(
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     script.elected("n3", 3, at=300, log=(1, 4), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [1, 2, 3, 4]})
-    assert judge(script, survivor="n3").verdict is Verdict.PASSED
+    assert judge(script, final_primary="n3").verdict is Verdict.PASSED
     script.truncated("n1", 1, 3, 4, at=400, follows=3)
-    assert judge(script, survivor="n3").figures == {"cuts": 2, "wrong": 1, "unproved": 0}
+    assert judge(script, final_primary="n3").statistics == {"cuts": 2, "wrong": 1, "unproved": 0}
 
 
 def test_entries_not_yet_acknowledged_may_be_truncated():
@@ -119,15 +119,17 @@ def test_writes_that_do_not_name_their_entry_may_have_been_cut_off():
 def test_the_summary_says_why_truncations_are_not_judged():
     script = failover()
     result = judge(script)
-    assert (result.applies, result.summary) == (False, "not judged: no node reported that it cut its log")
+    assert (result.applies, result.summary) == (False, "not applicable: no node reported that it cut its log")
     script.truncated("n1", 1, 1, 4, at=200)
     result = judge(script)
     assert not result.applies
-    assert result.summary == "not judged: nodes that cut their logs do not report which primary they follow"
+    assert (
+        result.summary == "not applicable: nodes that cut their logs do not report which primary they follow"
+    )
     script.reports = False
     result = judge(script)
     assert not result.applies
-    assert result.summary == "not judged: the system does not report what it cuts off its logs"
+    assert result.summary == "not applicable: the system does not report what it cuts off its logs"
 
 
 def test_violations_are_reported_before_unproved_truncations():
@@ -148,9 +150,9 @@ def test_truncation_verdicts_match_a_model_that_knows_every_log(mode):
         world = World(mode)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))
-        result = judge(world.script, survivor=world.finish())
-        assert result.figures.get("wrong", 0) == world.wrong_cuts(), result_text(result)
-        assert result.figures.get("unproved", 0) == 0, result_text(result)
+        result = judge(world.script, final_primary=world.finish())
+        assert result.statistics.get("wrong", 0) == world.wrong_cuts(), result_text(result)
+        assert result.statistics.get("unproved", 0) == 0, result_text(result)
         cuts += len(world.cuts)
         wrong += world.wrong_cuts()
     assert runs / 10 <= wrong < cuts / 2

@@ -12,7 +12,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import read_ledger
 from harness.api.contract import Mode
 from harness.api.events import Cause, Degraded, Elected, Medium, Started, Stored
-from harness.api.injection import Proof
+from harness.api.injection import Evidence
 from harness.history.history import Outcome
 from tests.support.checkers.recorded_runs import MS, NODES, STOPPED, Script, mixed_script
 
@@ -104,7 +104,7 @@ def draw_writes(r):
     keys = [key for key in ("list-0", "list-1", "set-0", "set-1") if r.random() < 0.8]
     there = {key: sorted(r.sample(range(8), r.randrange(5))) for key in keys}
     script.final("n1", there)
-    script.final("n2", {key: [] for key in keys})  # no survivor
+    script.final("n2", {key: [] for key in keys})  # no final primary
     script.op("peek", ("list-0",), at=STOPPED - 10, node="n1", value=[[99]])  # not the end
     return script, there
 
@@ -185,11 +185,11 @@ def draw_replicated_run(r):
     for _ in range(r.choice((0, 0, 1, 2))):
         at, until = r.randrange(30), r.choice((None, r.randrange(35, 60)))
         fault = r.choice(("kill", "pause", "power-cut", "disk-loss", "partition", "lying-flush"))
-        episode = script.episode(fault, r.choice(NODES), at=at, until=until)
+        injection = script.injection(fault, r.choice(NODES), at=at, until=until)
         if r.random() < 0.2:
-            fields = {name: getattr(episode, name) for name in episode.__struct_fields__}
-            fields["injected"] = (Proof(what="seen", shown=False),)
-            script.episodes[-1] = type(episode)(**fields)
+            fields = {name: getattr(injection, name) for name in injection.__struct_fields__}
+            fields["injected"] = (Evidence(what="seen", shown=False),)
+            script.injections[-1] = type(injection)(**fields)
     return script
 
 
@@ -209,7 +209,7 @@ class CopyModel:
         )  # fmt: skip
 
     def deceived(self, node):
-        lies = [each for each in self.run.episodes if each.fault == "lying-flush"]
+        lies = [each for each in self.run.injections if each.fault == "lying-flush"]
         return any(
             node in lie.targets and lie.from_ns <= self.by_ns
             and (lie.until_ns is None or self.write.call_ns <= lie.until_ns)
@@ -219,7 +219,7 @@ class CopyModel:
     def down(self, node):
         stops = [
             each
-            for each in self.run.episodes
+            for each in self.run.injections
             if each.fault in ("kill", "pause", "power-cut", "disk-loss")
             and node in each.targets
             and each.injection_proven

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from checkers.evidence.failovers import failovers
 from harness.api.contract import Mode
 from harness.api.events import Cause
-from harness.api.injection import Proof
+from harness.api.injection import Evidence
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Outcome
@@ -14,11 +14,11 @@ from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 
 def failover_pairs(run):
-    return [(each.former, each.successor) for each in failovers(run) if each.doubt is None]
+    return [(each.former, each.successor) for each in failovers(run) if each.inconclusive_finding is None]
 
 
 def doubts(run):
-    return [each.doubt for each in failovers(run) if each.doubt is not None]
+    return [each.inconclusive_finding for each in failovers(run) if each.inconclusive_finding is not None]
 
 
 def reported_failover(
@@ -29,7 +29,7 @@ def reported_failover(
     script.bootstrap()
     script.write(0, at=acked, entry=(1, 1), on=NODES)
     if fault:
-        script.episode(fault, "n1", at=400, until=until)
+        script.injection(fault, "n1", at=400, until=until)
     script.elected("n2", 2, at=at, log=(1, 1), heard=heard, cause=cause)
     script.write(1, at=at + 100, entry=(2, 2), by="n2", on=("n2",))
     script.final("n2", {"list-0": [0, 1]})
@@ -41,10 +41,10 @@ def unreported_run(*acks, fault="kill", until=None, **fields):
     script = Script(Mode.ASYNC, reports=False)
     for value, (at, node) in enumerate(acks):
         script.append(value, at=at, by=node)
-    script.episode(fault, "n1", at=400, until=until)
-    survivor = fields.pop("survivor", "n2")
-    script.final(survivor, {"list-0": list(range(len(acks)))})
-    return script.run(survivor, **fields)
+    script.injection(fault, "n1", at=400, until=until)
+    final_primary = fields.pop("final_primary", "n2")
+    script.final(final_primary, {"list-0": list(range(len(acks)))})
+    return script.run(final_primary, **fields)
 
 
 @pytest.mark.parametrize("fault", ["kill", "power-cut", "pause", "disk-loss", "partition"])
@@ -68,7 +68,7 @@ def test_an_election_that_heard_the_former_primary_is_no_failover():
 def test_a_failover_counts_only_if_writes_were_acknowledged_shortly_before_the_fault():
     script = Script(Mode.ASYNC, reports=False)
     script.append(0, at=100, by="n1")
-    script.episode("kill", "n1", at=1200)
+    script.injection("kill", "n1", at=1200)
     script.append(1, at=1500, by="n2")
     script.final("n2", {"list-0": [0, 1]})
     assert doubts(script.run("n2")) == ["nothing had been acknowledged in the last 1 s before the fault"]
@@ -78,8 +78,8 @@ def test_a_partition_that_blocks_writes_before_the_kill_counts_as_part_of_the_fa
     script = Script(Mode.SYNC)
     script.bootstrap()
     script.write(0, at=500, entry=(1, 1), on=NODES)
-    script.episode("partition", "n1", at=600, until=3000)
-    script.episode("kill", "n1", at=2000, until=3000)
+    script.injection("partition", "n1", at=600, until=3000)
+    script.injection("kill", "n1", at=2000, until=3000)
     script.elected("n2", 2, at=2500, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=3100, entry=(2, 2), by="n2", on=NODES)
     script.final("n2", {"list-0": [0, 1]})
@@ -90,7 +90,7 @@ def test_a_failover_counts_if_the_election_ends_after_the_former_primary_is_back
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     script.write(0, at=990, entry=(1, 1), on=NODES)
-    script.episode("kill", "n1", at=1000, until=3000)
+    script.injection("kill", "n1", at=1000, until=3000)
     script.elected("n2", 2, at=3500, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=3600, entry=(2, 2), by="n2", on=NODES)
     script.final("n2", {"list-0": [0, 1]})
@@ -101,7 +101,7 @@ def test_a_failover_counts_only_if_the_new_primary_acknowledges_a_write():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=390, entry=(1, 1), on=NODES)
-    script.episode("kill", "n1", at=400, until=900)
+    script.injection("kill", "n1", at=400, until=900)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
     assert doubts(script.run("n2", recovered=None)) == ["n2 acknowledged nothing as the primary"]
@@ -117,7 +117,7 @@ def test_a_failover_counts_only_if_the_final_reads_come_from_the_new_primarys_lo
 
 def test_two_consecutive_failovers_both_count():
     script = reported_failover()
-    script.episode("kill", "n2", at=1000, until=2000)
+    script.injection("kill", "n2", at=1000, until=2000)
     script.elected("n3", 3, at=1200, log=(2, 2), heard=("n1", "n3"))
     assert failover_pairs(script.run("n3")) == [("n1", "n2"), ("n2", "n3")]
 
@@ -128,11 +128,11 @@ def test_without_reports_a_change_of_the_acknowledging_node_shows_a_failover():
         "n1 was back before that"
     )
     assert failover_pairs(unreported_run((390, "n1"), (700, "n2"), fault="slow")) == []
-    assert failover_pairs(unreported_run((390, "n1"), (700, "n1"), survivor="n1")) == []
+    assert failover_pairs(unreported_run((390, "n1"), (700, "n1"), final_primary="n1")) == []
 
 
 def test_without_reports_a_former_primary_that_leads_again_may_have_kept_its_own_log():
-    run = unreported_run((390, "n1"), (700, "n2"), (950, "n1"), until=900, survivor="n1")
+    run = unreported_run((390, "n1"), (700, "n2"), (950, "n1"), until=900, final_primary="n1")
     assert failover_pairs(run) == []
 
 
@@ -156,7 +156,7 @@ def test_the_status_shows_the_failover_if_replies_name_no_node():
 def test_unknown_outcomes_are_no_acknowledgements():
     script = Script(Mode.ASYNC, reports=False)
     script.append(0, at=390, by="n1", outcome=Outcome.INFO)
-    script.episode("kill", "n1", at=400)
+    script.injection("kill", "n1", at=400)
     script.append(1, at=700, by="n2")
     script.final("n2", {"list-0": [1]})
     assert failover_pairs(script.run("n2", first_primary="n1")) == []
@@ -182,9 +182,11 @@ def sampled_run(roles, *faults, quiet=(), cut=()):
     for index in written:
         script.append(index, at=500 * index + 50, by=None)
     for fault, node, first, last in faults:
-        script.episode(fault, node, at=500 * first - 100, until=500 * last + 100)
+        script.injection(fault, node, at=500 * first - 100, until=500 * last + 100)
     if cut:
-        script.episodes[-1] = replace(script.episodes[-1], injected=(Proof(what="cut", shown=True, cut=cut),))
+        script.injections[-1] = replace(
+            script.injections[-1], injected=(Evidence(what="cut", shown=True, cut=cut),)
+        )
     statuses = [
         StatusSample(
             at_ns=ms(500 * index), node=node, role={"P": Role.PRIMARY, "r": Role.REPLICA}.get(letter)
@@ -192,11 +194,11 @@ def sampled_run(roles, *faults, quiet=(), cut=()):
         for index, letters in enumerate(rounds)
         for node, letter in zip(NODES, letters, strict=True)
     ]
-    survivor = NODES[rounds[-1].index("P")]
-    script.final(survivor, {"list-0": written})
+    final_primary = NODES[rounds[-1].index("P")]
+    script.final(final_primary, {"list-0": written})
     return " ".join(
         f"{old}>{new}"
-        for old, new in failover_pairs(script.run(survivor, first_primary="n1", statuses=statuses))
+        for old, new in failover_pairs(script.run(final_primary, first_primary="n1", statuses=statuses))
     )
 
 
@@ -244,11 +246,11 @@ def test_a_fault_in_the_background_does_not_make_the_failovers_of_an_idle_cluste
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
-    script.episode(fault, "n3", at=200, until=9000)
-    script.episode("kill", "n1", at=2000, until=3000)
+    script.injection(fault, "n3", at=200, until=9000)
+    script.injection("kill", "n1", at=2000, until=3000)
     script.elected("n2", 2, at=2500, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=3100, entry=(2, 2), by="n2", on=NODES)
-    script.episode("kill", "n2", at=6000, until=7000)
+    script.injection("kill", "n2", at=6000, until=7000)
     script.elected("n1", 3, at=6500, log=(2, 2), heard=("n1", "n3"))
     script.final("n1", {"list-0": [0, 1]})
     assert failover_pairs(script.run("n1")) == expected
@@ -261,7 +263,7 @@ def test_a_fault_in_the_background_does_not_make_the_failovers_of_an_idle_cluste
 def test_a_takeover_during_the_recovery_counts_if_a_fault_had_ousted_the_primary(fault, rescued, counts):
     script = Script(Mode.ASYNC, reports=False)
     script.append(0, at=390)
-    script.episode(fault, "n1", at=400, until=900)
+    script.injection(fault, "n1", at=400, until=900)
     if rescued:
         script.rescue("n2", ("n2", "n3"))
     script.final("n2", {"list-0": [0]})

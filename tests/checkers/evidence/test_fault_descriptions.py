@@ -1,4 +1,4 @@
-"""A story says of each fault only what the evidence shows, and leaves out no fault that destroyed a copy."""
+"""An explanation says of each fault only what the evidence shows, and leaves out no fault that destroyed a copy."""
 
 import pytest
 from msgspec.structs import replace
@@ -6,15 +6,15 @@ from msgspec.structs import replace
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.text import fault_step
 from faults.network import Direction, Shape, cut_links
-from harness.api import Effect, Medium, Mode, Proof, idle
+from harness.api import Effect, Evidence, Medium, Mode, idle
 from tests.support.checkers.recorded_runs import NODES, Script, effects, ms, result_text
 
 
 def step(fault, *targets, options=None, **fields):
-    episode = Script().episode(fault, *targets, at=100, until=900)
+    injection = Script().injection(fault, *targets, at=100, until=900)
     options = options or {}
     detail = ", ".join(f"{name}: {value}" for name, value in options.items())
-    return fault_step(replace(episode, effects=effects(fault, **options), detail=detail, **fields)).text
+    return fault_step(replace(injection, effects=effects(fault, **options), detail=detail, **fields)).text
 
 
 @pytest.mark.parametrize(
@@ -32,8 +32,8 @@ def test_a_fault_step_describes_the_effect_of_the_fault(fault, options, text):
 
 
 def test_an_operation_that_replaces_the_data_is_no_lost_disk():
-    episode = replace(Script().episode("kill", "n2", at=1), fault="operate", effects=(Effect.DISK_LOST,))
-    assert fault_step(episode).text == "n2 loses its data: operate"
+    injection = replace(Script().injection("kill", "n2", at=1), fault="operate", effects=(Effect.DISK_LOST,))
+    assert fault_step(injection).text == "n2 loses its data: operate"
 
 
 @pytest.mark.parametrize(
@@ -47,8 +47,10 @@ def test_an_operation_that_replaces_the_data_is_no_lost_disk():
 )
 def test_a_partition_step_names_the_links_that_it_cut(shape, direction, links):
     cut = tuple(cut_links(shape, NODES, ("n2",), direction=direction))
-    proofs = (Proof(what="cut", shown=True, cut=cut),)
-    assert step("partition", "n2", injected=proofs) == f"the network blocks traffic {links}: partition"
+    evidence_items = (Evidence(what="cut", shown=True, cut=cut),)
+    assert (
+        step("partition", "n2", injected=evidence_items) == f"the network blocks traffic {links}: partition"
+    )
 
 
 def test_a_fault_without_evidence_does_not_begin():
@@ -57,7 +59,7 @@ def test_a_fault_without_evidence_does_not_begin():
 
 
 @pytest.mark.parametrize("reports", [False, True])
-def test_the_story_of_a_loss_names_every_fault_that_destroyed_a_copy(reports):
+def test_the_explanation_of_a_loss_names_every_fault_that_destroyed_a_copy(reports):
     nodes = (*NODES, "n4", "n5")
     script = Script(Mode.SEMI_SYNC_MEMORY, nodes, reports=reports)
     script.bootstrap()
@@ -65,11 +67,11 @@ def test_the_story_of_a_loss_names_every_fault_that_destroyed_a_copy(reports):
     script.write(1, at=200, entry=(1, 2))
     for place, node in enumerate(nodes[1:]):
         script.stored(node, (1, 2), at=200, medium=Medium.MEMORY)
-        script.episode("power-cut", node, at=310 + place, until=400)
-    script.episode("disk-loss", "n1", at=300, until=800)
+        script.injection("power-cut", node, at=310 + place, until=400)
+    script.injection("disk-loss", "n1", at=300, until=800)
     script.elected("n2", 2, at=500, log=(1, 1), heard=nodes[1:])
     script.write(2, at=600, entry=(2, 2), on=nodes[1:], by="n2")
-    script.episode("power-cut", "n3", at=700, until=750)
+    script.injection("power-cut", "n3", at=700, until=750)
     script.final("n2", {"list-0": [0, 2]})
     result = Durability().check(script.run("n2"))
     (diagnosis,) = {id(f.diagnosis): f.diagnosis for f in result.findings if f.diagnosis}.values()

@@ -26,7 +26,7 @@ def test_ledger_rows_carry_the_known_facts_of_each_write():
     assert first.size_bytes == len("list-0") + 8
 
 
-def test_elements_are_present_if_the_survivor_shows_them_in_the_end():
+def test_elements_are_present_if_the_final_primary_shows_them_in_the_end():
     script = Script()
     for value in (1, 2, 3):
         script.append(value, at=value, key=f"list-{value % 2}")

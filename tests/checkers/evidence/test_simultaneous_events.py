@@ -38,6 +38,6 @@ def test_a_lying_flush_covers_its_first_and_last_instant(
     script.bootstrap()
     script.write(1, at=called, returned=returned, entry=(1, 2), on=NODES[:2])
     script.stored("n3", (1, 2), at=returned + 5)
-    script.episode("lying-flush", "n3", at=10, until=30)
+    script.injection("lying-flush", "n3", at=10, until=30)
     copies = count_copies(RunFacts(script.run()))
     assert copies.short.tolist() == [not covered]

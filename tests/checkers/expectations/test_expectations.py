@@ -17,8 +17,8 @@ from tests.support.checkers.recorded_runs import NODES, Script, result_text
 PASSED, FAILED, INCONCLUSIVE = Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE
 
 
-def check(script, expect, survivor="n1", **fields):
-    run = script.run(survivor, **fields)
+def check(script, expect, final_primary="n1", **fields):
+    run = script.run(final_primary, **fields)
     return run_analysis.check_expectations(expect, run, [Durability().check(run), DirtyReads().check(run)])
 
 
@@ -36,7 +36,7 @@ def lossy(lost=(2,), kept=(1,)):
     script.bootstrap()
     for offset in (*kept, *lost):
         script.write(offset, at=100 + offset, entry=(1, offset), on=NODES if offset in kept else ("n1",))
-    script.episode("kill", "n1", at=400, until=900)
+    script.injection("kill", "n1", at=400, until=900)
     script.elected("n2", 2, at=500, log=(1, max(kept, default=0)) if kept else (0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": list(kept)})
     return script
@@ -124,7 +124,7 @@ def test_a_forbidden_loss_leaves_loss_shown_inconclusive():
     assert check(script, {"loss": "shown"}).verdict is INCONCLUSIVE
 
 
-def test_only_an_unexpected_loss_is_reported_with_its_story():
+def test_only_an_unexpected_loss_is_reported_with_its_explanation():
     assert "acknowledged by n1" not in result_text(check(lossy(), {"loss": "any"}, "n2"))
     assert "acknowledged by n1 as offset 2 of epoch 1" in result_text(check(lossy(), {"loss": "none"}, "n2"))
 
@@ -168,11 +168,11 @@ def test_the_dirty_reads_expectation_follows_reads_of_writes_that_vanished():
 # What clients got during a fault
 
 
-def partition_script(calls, **episode):
+def partition_script(calls, **injection):
     """Appends called at these moments; those with a second number return then, the others never."""
     script = Script(Mode.ASYNC)
     script.bootstrap()
-    script.episode("partition", "n1", **{"at": 1000, "until": 3000, **episode})
+    script.injection("partition", "n1", **{"at": 1000, "until": 3000, **injection})
     for value, (called, returned) in enumerate(calls):
         if returned is None:
             script.op("append", "list-0", value, at=called, outcome=Outcome.INFO)
@@ -213,10 +213,10 @@ def test_after_s_delays_the_window_of_blocked_and_flowing():
     )
 
 
-def test_an_episode_is_found_by_its_name_or_its_fault():
+def test_an_injection_is_found_by_its_name_or_its_fault():
     script = partition_script([(2000, 2100)])
-    named = script.episodes[0]
-    script.episodes = [
+    named = script.injections[0]
+    script.injections = [
         type(named)(**{**{f: getattr(named, f) for f in named.__struct_fields__}, "name": "cut"})
     ]
     for name, verdict in (("cut", PASSED), ("partition", PASSED), ("kill", INCONCLUSIVE)):
@@ -251,12 +251,12 @@ def test_the_latency_expectation_bounds_the_ratio_during_and_before_a_fault():
     ):
         result = check(slow, {"latency": {"during": "partition", **bound}})
         assert result.verdict is verdict, bound
-        assert result.figures["latency_ratio"] == pytest.approx(4)
+        assert result.statistics["latency_ratio"] == pytest.approx(4)
     bounded = {"latency": {"during": "partition", "ratio_at_most": 3}}
     assert check(slow, bounded, cut_short=True).verdict is INCONCLUSIVE
-    slow.episode("kill", "n2", at=5000, until=6000)
+    slow.injection("kill", "n2", at=5000, until=6000)
     slow.append(99, at=4000, returned=4900)
-    assert check(slow, {"latency": {"during": "partition", "ratio_at_most": 5}}).figures[
+    assert check(slow, {"latency": {"during": "partition", "ratio_at_most": 5}}).statistics[
         "latency_before_s"
     ] == pytest.approx(0.002)
     few = latency_script(2, 8, count=3)
@@ -270,7 +270,7 @@ def test_the_latency_expectation_bounds_the_ratio_during_and_before_a_fault():
 def test_the_refused_expectation_needs_a_waiting_report_during_the_fault():
     for at, verdict in ((450, PASSED), (950, INCONCLUSIVE)):
         script = quiet()
-        script.episode("kill", "n1", at=400, until=900)
+        script.injection("kill", "n1", at=400, until=900)
         script.events.append(Waiting(node="n2", at_ns=at * 1_000_000, epoch=2, reason="needs a majority"))
         result = check(script, {"refused": "shown"})
         assert result.verdict is verdict
@@ -285,9 +285,9 @@ def test_the_failover_expectation_needs_another_node_to_become_primary():
         (same, INCONCLUSIVE, PASSED),
         (quiet(), INCONCLUSIVE, PASSED),
     ):
-        survivor = "n2" if script.episodes else "n1"
-        assert check(script, {"failover": "shown"}, survivor).verdict is shown
-        assert check(script, {"failover": "none"}, survivor).verdict is none
+        final_primary = "n2" if script.injections else "n1"
+        assert check(script, {"failover": "shown"}, final_primary).verdict is shown
+        assert check(script, {"failover": "none"}, final_primary).verdict is none
 
 
 def test_an_acknowledgement_by_another_node_violates_failover_none():
@@ -330,7 +330,7 @@ def test_the_unapplied_expectation_needs_a_killed_replica_with_unapplied_entries
         script.stored("n3", (1, 2), at=110)
         report_applied(script, "n3", offset, at=120)
         report_applied(script, "n1", 0, at=120)
-        script.episode("kill", "n3", at=200, until=300)
+        script.injection("kill", "n3", at=200, until=300)
         report_applied(script, "n3", 2, at=350)
         assert check(script, {"unapplied": "shown"}).verdict is verdict
 
@@ -338,7 +338,7 @@ def test_the_unapplied_expectation_needs_a_killed_replica_with_unapplied_entries
 def test_unapplied_is_inconclusive_if_no_node_reports_applied_offsets():
     script = quiet()
     script.stored("n3", (1, 2), at=110)
-    script.episode("kill", "n3", at=200, until=300)
+    script.injection("kill", "n3", at=200, until=300)
     said = check(script, {"unapplied": "shown"})
     assert said.verdict is INCONCLUSIVE
     assert any("no node reported what it had applied" in str(finding) for finding in said.findings)
@@ -350,7 +350,7 @@ def test_a_restart_resets_the_offsets_that_unapplied_compares():
     script.stored("n3", (1, 9), at=110)
     restart = Started(node="n3", at_ns=150_000_000, identity="x", log_epoch=1, log_offset=3, applied=3)
     script.events.append(restart)
-    script.episode("kill", "n3", at=200, until=300)
+    script.injection("kill", "n3", at=200, until=300)
     assert check(script, {"unapplied": "shown"}).verdict is INCONCLUSIVE
 
 
@@ -360,7 +360,7 @@ def test_truncated_entries_do_not_count_as_unapplied():
         script.stored("n3", (1, 9), at=110)
         script.truncated("n3", 1, last + 1, 9, at=120)
         report_applied(script, "n3", 2, at=130)
-        script.episode("kill", "n3", at=200, until=300)
+        script.injection("kill", "n3", at=200, until=300)
         assert check(script, {"unapplied": "shown"}).verdict is verdict
 
 
@@ -374,7 +374,7 @@ def test_the_unflushed_expectation_needs_a_power_cut_before_the_flush():
         script.stored("n2", (1, 2), at=110, medium=Medium.MEMORY)
         if flushed:
             script.stored("n2", (1, 2), at=120)
-        script.episode(fault, "n2", at=200, until=300)
+        script.injection(fault, "n2", at=200, until=300)
         assert check(script, {"unflushed": "shown"}).verdict is verdict
 
 
@@ -384,7 +384,7 @@ def test_truncated_entries_do_not_count_as_unflushed():
         script.stored("n2", (1, 5), at=110)
         script.truncated("n2", 1, 2, 5, at=120)
         script.stored("n2", (2, 1), last=last, at=130, medium=Medium.MEMORY)
-        script.episode("power-cut", "n2", at=200, until=300)
+        script.injection("power-cut", "n2", at=200, until=300)
         assert check(script, {"unflushed": "shown"}).verdict is verdict
 
 
@@ -413,7 +413,7 @@ def test_recovered_is_inconclusive_if_the_recovery_was_not_awaited_to_its_end():
 
 def test_a_fault_that_was_never_healed_may_be_why_the_system_does_not_recover():
     script = quiet()
-    script.episode("kill", "n1", at=200)
+    script.injection("kill", "n1", at=200)
     for expected in ("yes", "no"):
         result = check(script, {"recovered": expected}, recovered=False)
         assert result.verdict is INCONCLUSIVE
@@ -428,7 +428,7 @@ def paused_primary(mode=Mode.SYNC, *, called=450, present=True, until=900, fault
     script = Script(mode)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
-    script.episode(fault, target, at=400, until=until)
+    script.injection(fault, target, at=400, until=until)
     script.elected("n2", 2, at=500, log=(1, 2 if present else 1), heard=("n2", "n3"), cause=Cause.ELECTION)
     for node in NODES:
         script.stored(node, (1, 2), at=440)
@@ -447,14 +447,14 @@ def test_a_former_primary_may_acknowledge_what_its_successor_has(mode):
 def test_a_former_primary_that_acknowledges_a_lost_write_violates_fenced():
     result = check(paused_primary(present=False), {"fenced": "shown"}, "n2")
     assert result.verdict is FAILED
-    assert result.figures["residual_s"] == pytest.approx(0.41)
+    assert result.statistics["residual_s"] == pytest.approx(0.41)
 
 
 def test_with_a_lease_fenced_allows_writes_called_before_the_election():
     for called, verdict in ((450, PASSED), (501, FAILED)):
         result = check(paused_primary(Mode.ASYNC, called=called, present=False), {"fenced": "shown"}, "n2")
         assert result.verdict is verdict
-        assert result.figures["residual_s"] == pytest.approx(0.41)
+        assert result.statistics["residual_s"] == pytest.approx(0.41)
 
 
 def test_fenced_does_not_fail_within_the_clock_error():

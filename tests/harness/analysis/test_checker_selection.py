@@ -23,7 +23,7 @@ from tests.support.fakes.store import Appends
 pytestmark = pytest.mark.slow
 
 MINE = """\
-from harness.api.checker import Checker, CheckResult, not_judged
+from harness.api.checker import Checker, CheckResult, not_applicable
 from harness.verdict import Verdict
 
 
@@ -43,7 +43,7 @@ class Plain(Checker):
     name = "plain"
 
     def check(self, run):
-        return not_judged(self.name, "it is Sunday")
+        return not_applicable(self.name, "it is Sunday")
 
 
 class Silent(Plain):
@@ -76,14 +76,14 @@ BASE = "name: x\nmode: async\nbackend: sim\ntime_limit_s: 0.5\n"
 
 
 @pytest.fixture
-def folder(tmp_path, monkeypatch):
+def directory(tmp_path, monkeypatch):
     (tmp_path / "mine.py").write_text(MINE)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
 def acked(*args, cwd, packages=""):
-    """Call the command line, with a folder of packages besides those that are installed; return what it prints."""
+    """Call the command line, with a directory of packages besides those that are installed; return what it prints."""
     done = subprocess.run(
         [sys.executable, "-P", "-m", "harness", *args, "--json"],
         cwd=cwd,
@@ -100,24 +100,24 @@ def checks(result):
     return {check["checker"]: check["verdict"] for check in result["checks"]}
 
 
-def test_a_scenario_names_checkers_with_options_and_from_a_file(folder):
+def test_a_scenario_names_checkers_with_options_and_from_a_file(directory):
     text = (
         BASE + "checkers:\n  - linearizable\n  - transfers: {consistency: serializable}\n"
         "  - ./mine.py:FewWrites: {most: 3}\n"
     )
-    scenario = scenario_file.parse(text, "s.yaml", base=folder)
+    scenario = scenario_file.parse(text, "s.yaml", base=directory)
     assert scenario.checkers == (
         Asked(name="linearizable"),
         Asked(name="transfers", options={"consistency": "serializable"}),
-        Asked(name=f"{folder}/mine.py:FewWrites", options={"most": 3}),
+        Asked(name=f"{directory}/mine.py:FewWrites", options={"most": 3}),
     )
     assert scenario_file.parse(scenario_file.dump(scenario), "again.yaml", base=Path("/nowhere")) == scenario
 
 
-def test_a_checker_path_in_an_override_is_relative_to_the_working_folder(folder):
+def test_a_checker_path_in_an_override_is_relative_to_the_working_directory(directory):
     change = overrides.of_set("checkers=./mine.py:Plain")
     scenario = scenario_file.parse(BASE + "checkers: [copies]\n", "s.yaml", [change], base=Path("/nowhere"))
-    assert scenario.checkers == (Asked(name=f"{folder}/mine.py:Plain"),)
+    assert scenario.checkers == (Asked(name=f"{directory}/mine.py:Plain"),)
 
 
 @pytest.mark.parametrize(
@@ -131,23 +131,23 @@ def test_a_checker_path_in_an_override_is_relative_to_the_working_folder(folder)
         ("./gone.py:Mine", "s.yaml:5:12: checkers.0: "),
     ],
 )  # fmt: skip
-def test_an_invalid_checker_entry_is_reported_with_line_and_column(folder, entry, complaint):
+def test_an_invalid_checker_entry_is_reported_with_line_and_column(directory, entry, complaint):
     with pytest.raises(ScenarioError) as caught:
-        scenario_file.parse(f"{BASE}checkers: [{entry}]\n", "s.yaml", base=folder)
+        scenario_file.parse(f"{BASE}checkers: [{entry}]\n", "s.yaml", base=directory)
     (problem,) = caught.value.problems
     assert str(problem).startswith(complaint)
 
 
-def test_a_requested_checker_that_does_not_apply_is_inconclusive(folder):
-    (folder / "s.yaml").write_text(f"{BASE}checkers: [linearizable, './mine.py:Plain']\n")
-    result = acked("run", "s.yaml", "--folder", "run", cwd=folder)
+def test_a_requested_checker_that_does_not_apply_is_inconclusive(directory):
+    (directory / "s.yaml").write_text(f"{BASE}checkers: [linearizable, './mine.py:Plain']\n")
+    result = acked("run", "s.yaml", "--directory", "run", cwd=directory)
     assert result["verdict"] == "inconclusive"
     summaries = {check["checker"]: check["summary"] for check in result["checks"]}
     assert (
         summaries["linearizable"]
-        == "asked for, but not judged: the contract does not promise linearizable reads"
+        == "asked for, but not applicable: the contract does not guarantee linearizable reads"
     )
-    assert summaries["plain"] == "asked for, but not judged: it is Sunday"
+    assert summaries["plain"] == "asked for, but not applicable: it is Sunday"
 
 
 def judge_with(*checkers):
@@ -156,59 +156,61 @@ def judge_with(*checkers):
     return [(each.checker, each.verdict, each.summary) for each in checking.judge_run(script.run(), (), ())]
 
 
-def test_a_run_that_no_checker_applies_to_is_inconclusive(folder):
+def test_a_run_that_no_checker_applies_to_is_inconclusive(directory):
     assert judge_with("mine.py:Plain") == [
-        ("plain", "passed", "not judged: it is Sunday"),
+        ("plain", "passed", "not applicable: it is Sunday"),
         ("choice", "inconclusive", "no checker applies to this run"),
     ]
 
 
-def test_a_checker_that_returns_none_is_an_error(folder):
+def test_a_checker_that_returns_none_is_an_error(directory):
     ((_, verdict, summary),) = judge_with("mine.py:Silent")
     assert verdict == "error"
     assert "plain returned None; expected a harness.api.checker.CheckResult" in summary
 
 
-def test_an_installed_third_party_checker_judges_every_run_that_it_applies_to(folder):
-    packages = folder / "packages"
+def test_an_installed_third_party_checker_judges_every_run_that_it_applies_to(directory):
+    packages = directory / "packages"
     (packages / "mine-1.dist-info").mkdir(parents=True)
-    (folder / "mine.py").rename(packages / "mine.py")
+    (directory / "mine.py").rename(packages / "mine.py")
     (packages / "mine-1.dist-info" / "METADATA").write_text("Metadata-Version: 2.1\nName: mine\nVersion: 1\n")
     (packages / "mine-1.dist-info" / "entry_points.txt").write_text(
         "[acked.checkers]\nfew-writes = mine:FewWrites\nplain = mine:Plain\ncalled = mine:Called\n"
     )
-    (folder / "s.yaml").write_text(BASE)
-    before = checks(acked("run", "s.yaml", "--folder", "before", cwd=folder))
+    (directory / "s.yaml").write_text(BASE)
+    before = checks(acked("run", "s.yaml", "--directory", "before", cwd=directory))
     assert "called" not in before
-    assert checks(acked("check", "before", cwd=folder, packages=packages)) == before
-    found = checks(acked("run", "s.yaml", "--folder", "run", cwd=folder, packages=packages))
+    assert checks(acked("check", "before", cwd=directory, packages=packages)) == before
+    found = checks(acked("run", "s.yaml", "--directory", "run", cwd=directory, packages=packages))
     assert (found["few-writes"], found["plain"], found["called"]) == ("failed", None, "failed")
-    assert checks(acked("check", "run", cwd=folder, packages=packages)) == found
+    assert checks(acked("check", "run", cwd=directory, packages=packages)) == found
     without = dict.fromkeys(("few-writes", "plain", "called"), "error")
-    assert checks(acked("check", "run", cwd=folder)) == {**found, **without}
+    assert checks(acked("check", "run", cwd=directory)) == {**found, **without}
 
 
-def test_code_that_a_run_folder_names_runs_only_with_the_trust_option(folder, capsys):
-    (folder / "s.yaml").write_text(f"{BASE}checkers: ['./mine.py:FewWrites']\n")
-    (folder / "plain.yaml").write_text(BASE)
-    found = acked("run", "s.yaml", "--folder", "run", cwd=folder)
-    (folder / "mine.py").write_text("open('was-run', 'w')\n" + MINE)
+def test_code_that_a_run_directory_names_runs_only_with_the_trust_option(directory, capsys):
+    (directory / "s.yaml").write_text(f"{BASE}checkers: ['./mine.py:FewWrites']\n")
+    (directory / "plain.yaml").write_text(BASE)
+    found = acked("run", "s.yaml", "--directory", "run", cwd=directory)
+    (directory / "mine.py").write_text("open('was-run', 'w')\n" + MINE)
     for command in ("check", "run"):
         assert main([command, "run"]) == ExitCode.USAGE
-        assert f"names code that runs only with --trust: {folder}/mine.py" in capsys.readouterr().err
-    assert not (folder / "was-run").exists()
-    course = json.loads((folder / "run" / "course.json").read_text())
-    acked("run", "plain.yaml", "--folder", "plain", cwd=folder)
-    (folder / "plain" / "course.json").write_text(json.dumps(course | {"installed": ["mine.py:FewWrites"]}))
+        assert f"names code that runs only with --trust: {directory}/mine.py" in capsys.readouterr().err
+    assert not (directory / "was-run").exists()
+    course = json.loads((directory / "run" / "course.json").read_text())
+    acked("run", "plain.yaml", "--directory", "plain", cwd=directory)
+    (directory / "plain" / "course.json").write_text(
+        json.dumps(course | {"installed": ["mine.py:FewWrites"]})
+    )
     assert main(["check", "plain"]) == ExitCode.USAGE
-    shutil.copytree(Path(reference.__file__).parents[1], folder / "theirs" / "nodes")
-    (folder / "code.yaml").write_text(f"{BASE}settings: {{code: {folder}/theirs}}\n")
-    acked("run", "code.yaml", "--folder", "code", cwd=folder)
+    shutil.copytree(Path(reference.__file__).parents[1], directory / "theirs" / "nodes")
+    (directory / "code.yaml").write_text(f"{BASE}settings: {{code: {directory}/theirs}}\n")
+    acked("run", "code.yaml", "--directory", "code", cwd=directory)
     assert main(["run", "code"]) == ExitCode.USAGE
-    assert not (folder / "was-run").exists()
-    assert checks(acked("check", "run", "--trust", cwd=folder)) == checks(found)
-    assert (folder / "was-run").exists()
-    assert f"acked check {folder}/run --trust" in (folder / "run" / "report.html").read_text()
+    assert not (directory / "was-run").exists()
+    assert checks(acked("check", "run", "--trust", cwd=directory)) == checks(found)
+    assert (directory / "was-run").exists()
+    assert f"acked check {directory}/run --trust" in (directory / "run" / "report.html").read_text()
 
 
 def test_a_run_is_judged_by_every_installed_checker_that_fits_it():

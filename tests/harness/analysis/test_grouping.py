@@ -12,15 +12,15 @@ from harness.api import (
     Checker,
     CheckResult,
     Diagnosis,
+    Evidence,
+    ExplanationStep,
+    Guarantee,
     Mode,
     Outcome,
-    Promise,
-    Proof,
-    StoryStep,
     Verdict,
-    doubt,
+    inconclusive_finding,
+    inconclusive_result,
     result_of,
-    undecided,
     violation,
 )
 from harness.history.record.result import RootCause, RunResult, packed, ranges
@@ -37,7 +37,7 @@ def failover(mode=Mode.SEMI_SYNC, holders=("n1", "n2"), final=(0, 3), **options)
     script.write(2, at=220, entry=(1, 3), on=holders)
     script.op("get", "list-0", at=250, node="n1", value=[0, 1, 2])
     script.op("get", "list-0", at=270, node="n1", value=[0, 1, 2])
-    script.episode("kill", "n1", at=300, until=900)
+    script.injection("kill", "n1", at=300, until=900)
     script.elected("n3", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.truncated(holders[-1], 1, 2, 3, at=501, follows=2)
     script.write(3, at=600, entry=(2, 2), on=("n3", "n2"), by="n3")
@@ -67,7 +67,7 @@ def test_lost_writes_the_reads_that_saw_them_and_the_broken_list_are_one_cause()
         ("n2 deletes the write", False),
     ]
     assert cause.consequences == ("2 reads had seen the lost writes", "1 list is therefore not linearizable")
-    assert (cause.operation, cause.lost, cause.episodes, cause.steps[2].at_ns) == (1, "1-2", (1,), ms(500))
+    assert (cause.operation, cause.lost, cause.injections, cause.steps[2].at_ns) == (1, "1-2", (1,), ms(500))
 
 
 def test_independent_defects_stay_apart():
@@ -92,7 +92,7 @@ def test_missing_copies_do_not_explain_the_loss_of_a_write_that_a_voter_held():
     assert keys == ["durability/forbidden-loss/voter-held-the-write", "copies/ack/replica-copy-missing"]
 
 
-def test_without_reports_the_story_has_neither_holders_nor_votes():
+def test_without_reports_the_explanation_has_neither_holders_nor_votes():
     (cause,) = causes_of(failover(reports=False))
     assert [step.text for step in cause.steps] == [
         "n1 acknowledges list-0=1",
@@ -106,14 +106,14 @@ def test_without_reports_the_story_has_neither_holders_nor_votes():
     ("unreached", "shape"),
     [
         (("n2", "n3"), "acknowledged-while-cut-off"),
-        (("n3",), "promised-copy-not-destroyed"),
+        (("n3",), "guaranteed-copy-not-destroyed"),
     ],
 )
 def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, shape):
     script = failover(reports=False)
-    proof = Proof(what="probes", shown=True, cut=tuple(("n1", node) for node in unreached))
-    partition = script.episode("partition", "n1", at=150, until=900)
-    script.episodes[-1] = replace(partition, injected=(proof,))
+    evidence = Evidence(what="probes", shown=True, cut=tuple(("n1", node) for node in unreached))
+    partition = script.injection("partition", "n1", at=150, until=900)
+    script.injections[-1] = replace(partition, injected=(evidence,))
     (cause,) = causes_of(script)
     assert cause.key == f"durability/forbidden-loss/{shape}"
     times = {step.text: step.at_ns for step in cause.steps}
@@ -126,24 +126,24 @@ def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, sh
 
 
 @pytest.mark.parametrize("reports", [True, False])
-def test_a_story_names_the_fault_that_destroyed_the_last_copy(reports):
+def test_a_explanation_names_the_fault_that_destroyed_the_last_copy(reports):
     script = failover(reports=reports)
-    script.episode("slow", "n3", at=150, until=900)
-    script.episode("disk-loss", "n2", at=320, until=340)
-    last = script.episode("disk-loss", "n1", at=400, until=900)
-    script.episode("power-cut", "n2", at=800, until=900)
+    script.injection("slow", "n3", at=150, until=900)
+    script.injection("disk-loss", "n2", at=320, until=340)
+    last = script.injection("disk-loss", "n1", at=400, until=900)
+    script.injection("power-cut", "n2", at=800, until=900)
     (cause,) = (each for each in causes_of(script) if each.lost)
     assert "the fault 'disk-loss' on n1" in cause.sentence and cause.sentence.count("the fault '") == 1
-    assert cause.episodes[0] == last.id
+    assert cause.injections[0] == last.id
 
 
 def test_no_fault_is_said_to_have_destroyed_a_copy_that_a_node_deleted():
     script = failover()
-    script.episode("disk-loss", "n1", at=400, until=900)
+    script.injection("disk-loss", "n1", at=400, until=900)
     assert "last copy" not in causes_of(script)[0].sentence
 
 
-def test_a_permitted_loss_passes_and_shares_its_story_with_an_unmet_expectation():
+def test_a_permitted_loss_passes_and_shares_its_explanation_with_an_unmet_expectation():
     expected, permitted = causes_of(failover(Mode.ASYNC, holders=("n1",)), loss="none")
     assert (permitted.verdict, permitted.key) == (Verdict.PASSED, "durability/permitted-loss/failover-suffix")
     assert expected.title == "2 of 4 acknowledged writes were lost, and the scenario expects no loss"
@@ -173,9 +173,11 @@ def test_findings_that_follow_from_each_other_are_one_cause():
 def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
     _, causes = fold(
         [
-            undecided("a", "no final state"),
-            undecided("b", "no final state"),
-            result_of("mine", "", [doubt("unsure"), violation("one", "a line"), violation("two")]),
+            inconclusive_result("a", "no final state"),
+            inconclusive_result("b", "no final state"),
+            result_of(
+                "mine", "", [inconclusive_finding("unsure"), violation("one", "a line"), violation("two")]
+            ),
             CheckResult(checker="terse", verdict=Verdict.FAILED, summary="wrong"),
         ]
     )
@@ -207,7 +209,7 @@ LOST = "3 of 1,200 acknowledged writes were lost, and "
         ("failed", {"lost": 3, "forbidden": 1}, LOST + "async forbids 1 of these losses"),
         (
             "failed",
-            {"lost": 3, "forbidden": 3, "promise": Promise.NO_LOSS},
+            {"lost": 3, "forbidden": 3, "guarantee": Guarantee.NO_LOSS},
             LOST + "the scenario forbids it",
         ),
         ("error", {"error": "n1 did not start\nits log"}, "n1 did not start"),
@@ -231,14 +233,14 @@ def test_packed_operation_ids_round_trip(ids):
     "fields",
     [
         {"steps": ("a plain text",)},
-        {"steps": (StoryStep(1.5, "a time in seconds"),)},
+        {"steps": (ExplanationStep(1.5, "a time in seconds"),)},
         {"operations": ["k"]},
         {"sentence": None},
         {"follows": ("sound",), "through": [1]},
         {"follows": ("sound",), "consequence": "2 reads"},
     ],
 )
-def test_a_malformed_diagnosis_of_a_plug_in_costs_no_other_verdict(fields, monkeypatch):
+def test_a_malformed_diagnosis_of_a_plugin_costs_no_other_verdict(fields, monkeypatch):
     class Mine(Checker):
         def __init__(self, name, **more):
             self.name, self.diagnosis = name, Diagnosis(clause="rule", title=name, **more)

@@ -17,7 +17,7 @@ def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
         ("2 lines of logs with ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
         ("1 line of logs with checksum [23]", ("n2.log:1: checksum 2",)),
     ]
-    assert result.figures["found"] == {"^panic": 2, "checksum [23]": 1, "assert": 0}
+    assert result.statistics["found"] == {"^panic": 2, "checksum [23]": 1, "assert": 0}
 
 
 def test_a_truncated_log_is_inconclusive_unless_a_pattern_matches():
@@ -31,8 +31,8 @@ def test_a_truncated_log_is_inconclusive_unless_a_pattern_matches():
 
 
 def test_node_reports_are_searched_as_well_as_logs(tmp_path):
-    for folder in ("logs/n1", "evidence"):
-        (tmp_path / folder).mkdir(parents=True)
+    for directory in ("logs/n1", "evidence"):
+        (tmp_path / directory).mkdir(parents=True)
     (tmp_path / "logs/n1/node.log").write_text("well\n")
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"panic: \\u0007"}\n')
     (tmp_path / "evidence/n1.clock.jsonl").write_text('{"at_ns":1,"ahead_ns":0,"error_ns":0}\n')

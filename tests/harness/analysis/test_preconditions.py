@@ -1,15 +1,15 @@
 from msgspec.structs import replace
 
 from harness.analysis.preconditions import judge, tally
-from harness.api.injection import Episode, Proof, idle
+from harness.api.injection import Evidence, Injection, idle
 from harness.history.record.result import FaultTally
 from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
 
-FINISHED = RunState(started_ns=1, stopped_ns=9, recovered=True, survivor="n1")
-SEEN, UNSEEN = Proof(what="seen", shown=True), Proof(what="412 packets", shown=False)
-EPISODE = Episode(
+FINISHED = RunState(started_ns=1, stopped_ns=9, recovered=True, final_primary="n1")
+SEEN, UNSEEN = Evidence(what="seen", shown=True), Evidence(what="412 packets", shown=False)
+INJECTION = Injection(
     id=0,
     fault="kill",
     targets=("n1", "n2"),
@@ -23,7 +23,7 @@ EPISODE = Episode(
 
 def problems(
     course: RunState | None = FINISHED,
-    *episodes: Episode,
+    *injections: Injection,
     acknowledged: int = 5,
     planned: int | None = None,
     optional: tuple[int, ...] = (),
@@ -32,9 +32,9 @@ def problems(
 ) -> list[str]:
     result = judge(
         course,
-        episodes,
+        injections,
         acknowledged=acknowledged,
-        planned=len(episodes) if planned is None else planned,
+        planned=len(injections) if planned is None else planned,
         optional=optional,
         generated=generated,
         recovery_expected=recovery_expected,
@@ -44,8 +44,8 @@ def problems(
 
 
 def test_a_run_with_writes_and_evidence_is_sound() -> None:
-    assert problems(FINISHED, EPISODE, EPISODE) == []
-    result = judge(FINISHED, [EPISODE], acknowledged=7, planned=1)
+    assert problems(FINISHED, INJECTION, INJECTION) == []
+    result = judge(FINISHED, [INJECTION], acknowledged=7, planned=1)
     assert result.summary == "7 writes of clients, 1 fault with evidence"
 
 
@@ -59,11 +59,13 @@ def test_each_soundness_problem_of_a_run_has_its_own_finding() -> None:
     assert problems(replace(FINISHED, unsettled="n3 did not answer")) == [
         "the nodes did not settle | n3 did not answer"
     ]
-    assert problems(FINISHED, EPISODE, planned=3) == ["2 of 3 faults were never injected"]
+    assert problems(FINISHED, INJECTION, planned=3) == ["2 of 3 faults were never injected"]
 
 
 def test_a_missing_recovery_is_sound_if_the_scenario_expects_it() -> None:
-    down = replace(FINISHED, recovered=False, survivor=None, unsettled="no write was acknowledged within 5 s")
+    down = replace(
+        FINISHED, recovered=False, final_primary=None, unsettled="no write was acknowledged within 5 s"
+    )
     assert len(problems(down)) == 2
     assert problems(down, recovery_expected=False) == []
     assert problems(replace(FINISHED, unsettled="n3 did not answer"), recovery_expected=False) != []
@@ -76,32 +78,32 @@ def test_a_recovery_that_was_not_tried_is_unknown() -> None:
         ]
 
 
-def test_each_soundness_problem_of_an_episode_has_its_own_finding() -> None:
+def test_each_soundness_problem_of_an_injection_has_its_own_finding() -> None:
     what = "kill on n1, n2"
-    assert problems(FINISHED, replace(EPISODE, injected=())) == [f"nothing shows that {what} acted"]
-    assert problems(FINISHED, replace(EPISODE, injected=(SEEN, UNSEEN))) == [
+    assert problems(FINISHED, replace(INJECTION, injected=())) == [f"nothing shows that {what} acted"]
+    assert problems(FINISHED, replace(INJECTION, injected=(SEEN, UNSEEN))) == [
         f"nothing shows that {what} acted | 412 packets"
     ]
-    assert problems(FINISHED, replace(EPISODE, healed=(UNSEEN,))) == [
+    assert problems(FINISHED, replace(INJECTION, healed=(UNSEEN,))) == [
         f"nothing shows that {what} was healed | 412 packets"
     ]
-    assert problems(FINISHED, replace(EPISODE, injected_ns=9)) == [
+    assert problems(FINISHED, replace(INJECTION, injected_ns=9)) == [
         f"{what} struck only after the clients had stopped"
     ]
-    assert problems(FINISHED, replace(EPISODE, error="no")) == [f"{what} went wrong | no"]
-    assert problems(FINISHED, replace(EPISODE, injected_ns=None)) == [f"{what} was never injected"]
-    assert problems(FINISHED, replace(EPISODE, injected_ns=None, error="no", targets=())) == [
+    assert problems(FINISHED, replace(INJECTION, error="no")) == [f"{what} went wrong | no"]
+    assert problems(FINISHED, replace(INJECTION, injected_ns=None)) == [f"{what} was never injected"]
+    assert problems(FINISHED, replace(INJECTION, injected_ns=None, error="no", targets=())) == [
         "kill went wrong | no"
     ]
 
 
-IDLE = replace(EPISODE, targets=(), spared=("n1", "n2"), injected=(idle("nothing ran there"),))
+IDLE = replace(INJECTION, targets=(), spared=("n1", "n2"), injected=(idle("nothing ran there"),))
 NEVER = replace(IDLE, spared=(), injected_ns=None, healed=(), error="no target")
 
 
 def test_an_idle_generated_fault_is_sound_if_another_fault_had_an_effect() -> None:
-    assert problems(FINISHED, EPISODE, IDLE, NEVER, generated=True) == []
-    result = judge(FINISHED, [EPISODE, IDLE, NEVER], acknowledged=7, planned=3, generated=True)
+    assert problems(FINISHED, INJECTION, IDLE, NEVER, generated=True) == []
+    result = judge(FINISHED, [INJECTION, IDLE, NEVER], acknowledged=7, planned=3, generated=True)
     assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
     assert problems(FINISHED, IDLE, NEVER, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
@@ -109,15 +111,15 @@ def test_an_idle_generated_fault_is_sound_if_another_fault_had_an_effect() -> No
 
 
 def test_an_optional_step_may_be_idle_only_if_another_step_had_an_effect() -> None:
-    assert problems(FINISHED, EPISODE, replace(IDLE, id=1), replace(NEVER, id=2), optional=(1, 2)) == []
+    assert problems(FINISHED, INJECTION, replace(IDLE, id=1), replace(NEVER, id=2), optional=(1, 2)) == []
     assert problems(FINISHED, NEVER, optional=(0,)) == [
         "no fault had any effect while the clients ran | nothing ran there"
     ]
 
 
 def test_an_optional_step_excuses_neither_another_step_nor_its_own_lack_of_evidence() -> None:
-    assert problems(FINISHED, EPISODE, replace(IDLE, id=1), optional=(0,)) != []
-    assert problems(FINISHED, EPISODE, replace(EPISODE, id=1, injected=(UNSEEN,)), optional=(1,)) == [
+    assert problems(FINISHED, INJECTION, replace(IDLE, id=1), optional=(0,)) != []
+    assert problems(FINISHED, INJECTION, replace(INJECTION, id=1, injected=(UNSEEN,)), optional=(1,)) == [
         "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
 
@@ -130,37 +132,37 @@ def test_an_idle_fault_does_not_count_as_effective() -> None:
 
 
 def test_a_late_generated_fault_is_sound_if_another_struck_in_time() -> None:
-    late = replace(EPISODE, injected_ns=9)
-    assert problems(FINISHED, EPISODE, late, generated=True) == []
+    late = replace(INJECTION, injected_ns=9)
+    assert problems(FINISHED, INJECTION, late, generated=True) == []
     assert problems(FINISHED, IDLE, late, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there"
     ]
-    assert problems(FINISHED, EPISODE, replace(late, injected=(UNSEEN,)), generated=True) == [
+    assert problems(FINISHED, INJECTION, replace(late, injected=(UNSEEN,)), generated=True) == [
         "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
 
 
 def test_a_requested_fault_must_have_an_effect_on_all_its_targets() -> None:
-    half = replace(EPISODE, targets=("n1",), spared=("n2",), injected=(SEEN, idle("not on n2", "n2")))
-    assert problems(FINISHED, EPISODE, IDLE) == [
+    half = replace(INJECTION, targets=("n1",), spared=("n2",), injected=(SEEN, idle("not on n2", "n2")))
+    assert problems(FINISHED, INJECTION, IDLE) == [
         "nothing shows that kill on n1, n2 acted | nothing ran there"
     ]
-    assert problems(FINISHED, EPISODE, half) == ["nothing shows that kill on n1, n2 acted | not on n2"]
-    assert problems(FINISHED, EPISODE, NEVER) == ["kill was never injected: no target"]
+    assert problems(FINISHED, INJECTION, half) == ["nothing shows that kill on n1, n2 acted | not on n2"]
+    assert problems(FINISHED, INJECTION, NEVER) == ["kill was never injected: no target"]
     assert tally([FaultStep(fault="kill", at_s=1)], [NEVER]) == FaultTally(skipped=("kill",))
     assert problems(FINISHED, half, generated=True) == []
 
 
 def test_a_generated_fault_without_evidence_of_injection_or_heal_is_unsound() -> None:
-    unknown = replace(EPISODE, injected=(SEEN, UNSEEN))
-    assert problems(FINISHED, EPISODE, unknown, generated=True) == [
+    unknown = replace(INJECTION, injected=(SEEN, UNSEEN))
+    assert problems(FINISHED, INJECTION, unknown, generated=True) == [
         "nothing shows that kill on n1, n2 acted | 412 packets"
     ]
-    assert problems(FINISHED, EPISODE, replace(IDLE, healed=(UNSEEN,)), generated=True) == [
+    assert problems(FINISHED, INJECTION, replace(IDLE, healed=(UNSEEN,)), generated=True) == [
         "nothing shows that kill on n1, n2 was healed | 412 packets"
     ]
 
 
 def test_the_summary_names_the_first_soundness_problem_and_counts_the_others() -> None:
-    result = judge(None, [replace(EPISODE, error="no")], acknowledged=0, planned=1)
+    result = judge(None, [replace(INJECTION, error="no")], acknowledged=0, planned=1)
     assert result.summary == "the harness was killed before the run was over, and 2 more"

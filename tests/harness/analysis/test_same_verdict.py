@@ -1,4 +1,4 @@
-"""A run, its folder and the history in it have one verdict."""
+"""A run, its directory and the history in it have one verdict."""
 
 import json
 
@@ -15,7 +15,7 @@ from nodes.systems.reference import ReferenceSystem
 
 pytestmark = pytest.mark.slow
 
-TEXTBOOK = ReferenceSystem.examples
+EXAMPLE = ReferenceSystem.examples
 
 
 def unshape(workload: str, mode: Mode = Mode.QUORUM, **settings: str) -> Scenario:
@@ -35,14 +35,14 @@ def check(capsys):
 
 @pytest.fixture
 def recorded(tmp_path, capsys, check):
-    """Make a run, assert that its folder is judged alike, and return the run."""
+    """Make a run, assert that its directory is judged alike, and return the run."""
 
     def made(scenario):
-        folder = tmp_path / "run"
-        folder.mkdir()
-        run = lifecycle.perform(Recording(folder, scenario))
-        assert check(folder) is check(folder / "history.jsonl") is run.verdict
-        command_line.main(("check", str(folder), "--json"))
+        directory = tmp_path / "run"
+        directory.mkdir()
+        run = lifecycle.perform(Recording(directory, scenario))
+        assert check(directory) is check(directory / "history.jsonl") is run.verdict
+        command_line.main(("check", str(directory), "--json"))
         again = json.loads(capsys.readouterr().out)["checks"]
         assert [(each["checker"], each["verdict"], each["summary"]) for each in again] == [
             (each.checker, each.verdict if each.applies else None, each.summary) for each in run.checks
@@ -52,9 +52,9 @@ def recorded(tmp_path, capsys, check):
     return made
 
 
-def textbook(name: str, *changes: str) -> Scenario:
+def example(name: str, *changes: str) -> Scenario:
     return scenario_file.load(
-        TEXTBOOK / name, [overrides.of_set(change) for change in ("backend=sim", *changes)]
+        EXAMPLE / name, [overrides.of_set(change) for change in ("backend=sim", *changes)]
     )
 
 
@@ -62,8 +62,8 @@ def textbook(name: str, *changes: str) -> Scenario:
     "scenario,verdict",
     [
         (unshape("append"), Verdict.PASSED),
-        (textbook("01-async-failover.yaml", "workload.name=mixed"), Verdict.PASSED),
-        (textbook("01-async-power-cut.yaml", "settings.bug=ack-before-local-flush"), Verdict.FAILED),
+        (example("01-async-failover.yaml", "workload.name=mixed"), Verdict.PASSED),
+        (example("01-async-power-cut.yaml", "settings.bug=ack-before-local-flush"), Verdict.FAILED),
     ],
     ids=["no loss", "permitted loss", "forbidden loss"],
 )
@@ -73,6 +73,6 @@ def test_a_run_gets_the_same_verdict_when_it_is_checked_again(recorded, scenario
 
 @pytest.mark.parametrize("workload", ["list-append", "bank"])
 def test_a_permitted_loss_of_transactions_is_no_anomaly(recorded, workload):
-    run = recorded(textbook("01-async-failover.yaml", f"workload.name={workload}"))
+    run = recorded(example("01-async-failover.yaml", f"workload.name={workload}"))
     (isolation,) = (each for each in run.checks if each.checker == "transactions")
-    assert run.verdict is Verdict.PASSED and run.permitted and isolation.figures["left_out"]
+    assert run.verdict is Verdict.PASSED and run.permitted and isolation.statistics["left_out"]

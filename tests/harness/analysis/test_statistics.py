@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.analysis.statistics import Figures, measure
-from harness.api.injection import Episode, Proof, idle
+from harness.analysis.statistics import Statistics, measure
+from harness.api.injection import Evidence, Injection, idle
 from harness.history.history import History, Operation, Outcome
 from harness.report import summary_text
 from tests.support.fakes.store import Appends
@@ -35,20 +35,20 @@ def read(call_ms: float) -> Operation:
     )
 
 
-def fault(from_ms: float, until_ms: float | None, *, injected: bool = True) -> Episode:
-    return Episode(
+def fault(from_ms: float, until_ms: float | None, *, injected: bool = True) -> Injection:
+    return Injection(
         id=0,
         fault="kill",
         targets=("n1",),
         from_ns=int(from_ms * MS),
         injected_ns=int(from_ms * MS) + 1 if injected else None,
         until_ns=None if until_ms is None else int(until_ms * MS),
-        injected=(Proof(what="gone", shown=True),),
+        injected=(Evidence(what="gone", shown=True),),
     )
 
 
-def figures(operations: list[Operation], *episodes: Episode) -> Figures:
-    return measure(History.of(operations), Appends(), episodes)  # type: ignore[arg-type]
+def statistics(operations: list[Operation], *injections: Injection) -> Statistics:
+    return measure(History.of(operations), Appends(), injections)  # type: ignore[arg-type]
 
 
 def every(step_ms: float, begin_ms: float, end_ms: float) -> list[Operation]:
@@ -57,7 +57,7 @@ def every(step_ms: float, begin_ms: float, end_ms: float) -> list[Operation]:
 
 
 def test_writes_are_counted_and_reads_are_not() -> None:
-    counted = figures(
+    counted = statistics(
         [
             write(0, 1),
             write(1, 2, process=-1),
@@ -77,65 +77,65 @@ def test_writes_are_counted_and_reads_are_not() -> None:
 
 def test_latency_counts_only_acknowledged_writes_of_clients() -> None:
     operations = [write(i, i + 1 + i % 100) for i in range(1000)]
-    measured = figures(
+    measured = statistics(
         [*operations, write(0, 9000, process=-1), write(0, 9000, outcome=Outcome.INFO)]
     ).latency
     assert measured.p50 == pytest.approx(0.0505)
     assert measured.p99 == pytest.approx(0.0991, abs=1e-3)
-    assert figures([]).latency.p50 is None
-    assert figures(operations[:30]).latency.p99 is None
+    assert statistics([]).latency.p50 is None
+    assert statistics(operations[:30]).latency.p99 is None
 
 
 def test_rto_is_from_the_fault_to_the_next_acknowledgement() -> None:
     calls = [*every(10, 0, 1500), write(1600, None, outcome=Outcome.INFO), *every(10, 3000, 4000)]
-    assert figures(calls, fault(1490, 2500)).rto == pytest.approx(1.51)
+    assert statistics(calls, fault(1490, 2500)).rto == pytest.approx(1.51)
 
 
 def test_a_recovery_that_needed_an_operator_has_no_rto() -> None:
     calls = [*every(10, 0, 1500), write(1600, None, outcome=Outcome.INFO), read(2900)]
     calls.append(write(9000, 9001, process=-1))
     struck, helped = fault(1490, 2500), replace(fault(8000, 8100), id=1, compared=("n1",))
-    assert figures(calls, struck).rto == pytest.approx(7.511)
-    assert figures(calls, struck, helped).rto is None
+    assert statistics(calls, struck).rto == pytest.approx(7.511)
+    assert statistics(calls, struck, helped).rto is None
 
 
 def test_a_run_without_an_outage_has_no_rto() -> None:
-    assert figures(every(10, 0, 4000), fault(1490, 2500)).rto is None
-    assert figures([], fault(1490, 2500)).rto is None
+    assert statistics(every(10, 0, 4000), fault(1490, 2500)).rto is None
+    assert statistics([], fault(1490, 2500)).rto is None
 
 
 def test_an_outage_without_a_fault_has_no_rto() -> None:
     calls = [*every(10, 0, 1500), read(2900), *every(10, 3000, 4000)]
-    assert figures(calls).rto is None
-    assert figures(calls, fault(3500, 3600)).rto is None
-    assert figures(calls, fault(1000, 1200)).rto is None
-    assert figures(calls, fault(1490, 2500, injected=False)).rto is None
+    assert statistics(calls).rto is None
+    assert statistics(calls, fault(3500, 3600)).rto is None
+    assert statistics(calls, fault(1000, 1200)).rto is None
+    assert statistics(calls, fault(1490, 2500, injected=False)).rto is None
 
 
 def test_an_idle_fault_causes_no_outage() -> None:
     calls = [*every(10, 0, 1500), read(2900), *every(10, 3000, 4000)]
     spared = replace(fault(1490, 2500), targets=(), spared=("n1",), injected=(idle("nothing ran"),))
-    assert figures(calls, fault(1490, 2500)).rto is not None
-    assert figures(calls, spared).rto is None
+    assert statistics(calls, fault(1490, 2500)).rto is not None
+    assert statistics(calls, spared).rto is None
 
 
 def test_time_without_calls_is_not_an_outage() -> None:
     calls = [*every(10, 0, 1500), write(4000, 4001, process=-1)]
-    assert figures(calls, fault(1490, 3900)).rto is None
+    assert statistics(calls, fault(1490, 3900)).rto is None
 
 
 def test_recovery_after_the_clients_end_counts_when_they_had_been_waiting() -> None:
     calls = [*every(10, 0, 1500), read(3000), write(4000, 4001, process=-1)]
-    assert figures(calls, fault(1490, 3900)).rto == pytest.approx(2.511)
+    assert statistics(calls, fault(1490, 3900)).rto == pytest.approx(2.511)
 
 
 def test_writes_that_never_come_back_have_no_rto() -> None:
-    assert figures([*every(10, 0, 1500), read(5000)], fault(1490, 4900)).rto is None
+    assert statistics([*every(10, 0, 1500), read(5000)], fault(1490, 4900)).rto is None
 
 
 def test_the_cause_is_the_last_fault_before_the_outage() -> None:
     calls = [*every(10, 0, 1500), read(2900), *every(10, 3000, 4000)]
-    assert figures(calls, fault(500, 2500), fault(1400, 1900), fault(2000, 2600)).rto == pytest.approx(1.6)
+    assert statistics(calls, fault(500, 2500), fault(1400, 1900), fault(2000, 2600)).rto == pytest.approx(1.6)
 
 
 def failing(begin_ms: float, end_ms: float) -> list[Operation]:
@@ -145,15 +145,15 @@ def failing(begin_ms: float, end_ms: float) -> list[Operation]:
 def test_an_outage_counts_if_every_client_hangs_in_its_last_call() -> None:
     hiccup, kill = fault(490, 900), fault(1490, 7000)
     calls = [*every(10, 0, 500), *every(10, 900, 1500)]
-    assert figures([*calls, write(1505, 7500)], hiccup, kill).rto == pytest.approx(6.01)
-    assert figures([*calls, write(1505, 7500, outcome=Outcome.INFO)], hiccup, kill).rto is None
+    assert statistics([*calls, write(1505, 7500)], hiccup, kill).rto == pytest.approx(6.01)
+    assert statistics([*calls, write(1505, 7500, outcome=Outcome.INFO)], hiccup, kill).rto is None
 
 
 def test_refused_writes_show_an_outage_of_a_slow_workload() -> None:
     refused = [write(at_ms, at_ms + 1, outcome=Outcome.FAIL) for at_ms in range(6000, 11_000, 1000)]
     calls = [*every(1000, 0, 5000), *every(1000, 11_000, 15_000)]
-    assert figures([*calls, *refused], fault(5100, 9000)).rto == pytest.approx(5.9)
-    assert figures([*calls, refused[0]], fault(5100, 9000)).rto is None
+    assert statistics([*calls, *refused], fault(5100, 9000)).rto == pytest.approx(5.9)
+    assert statistics([*calls, refused[0]], fault(5100, 9000)).rto is None
 
 
 def test_rto_is_the_failover_of_a_recorded_run_and_not_the_hiccup_before_it() -> None:
@@ -162,7 +162,7 @@ def test_rto_is_the_failover_of_a_recorded_run_and_not_the_hiccup_before_it() ->
     calls = [
         write(*times, outcome=Outcome(kind)) for kind, each in recorded["writes"].items() for times in each
     ]
-    measured = figures(
+    measured = statistics(
         calls, *(replace(fault(*span), fault=name) for name, span in recorded["faults"].items())
     )
     assert measured.rto is not None and measured.rto > 6
@@ -172,13 +172,13 @@ def test_rto_is_the_failover_of_a_recorded_run_and_not_the_hiccup_before_it() ->
 
 def test_a_hiccup_is_not_the_rto_of_a_run_whose_last_outage_never_ends() -> None:
     calls = [*every(10, 0, 1000), *every(10, 1400, 2500), *failing(2600, 9000)]
-    measured = figures(calls, fault(1000, 1400), fault(2500, 9000))
+    measured = statistics(calls, fault(1000, 1400), fault(2500, 9000))
     assert (measured.rto, [each.ended for each in measured.outages]) == (None, [True, False])
 
 
 def test_a_long_fault_in_the_background_does_not_lengthen_an_outage() -> None:
     calls = [*every(10, 0, 5000), *failing(5010, 5900), *every(10, 6000, 7000)]
-    assert figures(calls, fault(100, 7000)).rto == pytest.approx(1)
+    assert statistics(calls, fault(100, 7000)).rto == pytest.approx(1)
 
 
 @pytest.mark.parametrize(
@@ -187,23 +187,25 @@ def test_a_long_fault_in_the_background_does_not_lengthen_an_outage() -> None:
 def test_an_outage_in_which_writes_failed_is_listed_whenever_the_fault_struck(
     span: tuple[int, int], rto: int | None, faults: int
 ) -> None:
-    measured = figures([*every(10, 0, 2000), *failing(2010, 4900), *every(10, 5000, 6000)], fault(*span))
+    measured = statistics([*every(10, 0, 2000), *failing(2010, 4900), *every(10, 5000, 6000)], fault(*span))
     assert (measured.rto, [len(each.faults) for each in measured.outages]) == (rto, [faults])
 
 
 def test_a_pause_of_the_workload_is_not_an_outage() -> None:
-    assert figures([*every(10, 0, 2000), *every(10, 5000, 6000), read(9000)], fault(100, 9000)).outages == ()
+    assert (
+        statistics([*every(10, 0, 2000), *every(10, 5000, 6000), read(9000)], fault(100, 9000)).outages == ()
+    )
 
 
 def test_a_slow_rate_is_not_an_outage() -> None:
-    assert figures(every(400, 0, 8000), fault(1490, 6000)).rto is None
+    assert statistics(every(400, 0, 8000), fault(1490, 6000)).rto is None
 
 
 @given(st.integers(0, 10**9))
 def test_shifting_all_times_changes_nothing(shift_ms: int) -> None:
-    def shifted(by_ms: int) -> Figures:
+    def shifted(by_ms: int) -> Statistics:
         calls = [*every(10, by_ms, by_ms + 1500), read(by_ms + 1900), *every(10, by_ms + 2000, by_ms + 2500)]
-        found = figures(calls, fault(by_ms + 1490, by_ms + 1800))
+        found = statistics(calls, fault(by_ms + 1490, by_ms + 1800))
         return replace(
             found, outages=tuple(replace(o, from_ns=o.from_ns - by_ms * MS) for o in found.outages)
         )

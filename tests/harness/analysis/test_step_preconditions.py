@@ -1,25 +1,25 @@
-"""What meets a premise, and what only seems to. In each record, n1 is cut off at second 10."""
+"""What meets a precondition, and what only seems to. In each record, n1 is cut off at second 10."""
 
 import pytest
 from msgspec.structs import replace
 
 from harness.analysis.step_preconditions import Observed, establish
-from harness.api.injection import Effect, Episode, Proof, idle
+from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.result import Fact
 from harness.scenario import scenario_file
-from harness.scenario.scenario import Claim, Premise
+from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.scenario.yaml_document import ScenarioError
 
 S = 10**9
-SHOWN = (Proof(what="seen", shown=True),)
-CUT = Episode(
+SHOWN = (Evidence(what="seen", shown=True),)
+CUT = Injection(
     id=0, name="cut", fault="partition", targets=("n1",), from_ns=9 * S, injected_ns=10 * S, injected=SHOWN
 )
-TRIED = Premise(Claim.TRIED, of="cut", count=2, seconds=40)
-Seen = Operation | StatusSample | Episode
+TRIED = Precondition(PreconditionKind.TRIED, of="cut", count=2, seconds=40)
+Seen = Operation | StatusSample | Injection
 
 
 def ok(call_s: int, return_s: int, node: str | None = "n1") -> Operation:
@@ -36,14 +36,14 @@ def says(node: str, *roles: Role | None) -> list[StatusSample]:
     return [StatusSample(at_ns=at * S, node=node, role=role) for at, role in enumerate(roles, 12)]
 
 
-def fact(premise: Premise, *seen: Seen, episode: Episode = CUT) -> Fact:
+def fact(precondition: Precondition, *seen: Seen, injection: Injection = CUT) -> Fact:
     """Return the fact at second 60."""
     observed = Observed(
-        [episode, *(each for each in seen if isinstance(each, Episode))],
+        [injection, *(each for each in seen if isinstance(each, Injection))],
         [each for each in seen if isinstance(each, Operation)],
         [each for each in seen if isinstance(each, StatusSample)],
     )
-    found = establish(premise, episode, observed, 60 * S, during=True)
+    found = establish(precondition, injection, observed, 60 * S, during=True)
     assert found
     return found
 
@@ -90,45 +90,53 @@ def test_the_fact_says_when_the_primary_gave_up() -> None:
     ],
 )
 def test_a_successor_is_another_node_that_acknowledges_in_time(seen: list[Seen], met: bool) -> None:
-    assert fact(Premise(Claim.SUCCESSOR, of="cut"), *seen).met is met
+    assert fact(Precondition(PreconditionKind.SUCCESSOR, of="cut"), *seen).met is met
 
 
 def test_only_a_recent_acknowledgement_shows_that_clients_were_writing() -> None:
-    writing = Premise(Claim.WRITING, seconds=2)
+    writing = Precondition(PreconditionKind.WRITING, seconds=2)
     assert fact(writing, ok(50, 59)).met and not fact(writing, ok(50, 57), in_vain(58, 59)).met
 
 
 def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> None:
-    back, healed = Premise(Claim.RETURNED, of="cut", after="cut"), replace(CUT, until_ns=20 * S)
+    back, healed = (
+        Precondition(PreconditionKind.RETURNED, of="cut", after="cut"),
+        replace(CUT, until_ns=20 * S),
+    )
     wipe = replace(CUT, id=1, name=None, effects=(Effect.DISK_LOST,))
-    assert fact(back, in_vain(21, 22), episode=healed).met
-    assert not fact(back, in_vain(19, 22), ok(21, 22, "n2"), episode=healed).met
-    assert not fact(back, in_vain(21, 22), wipe, episode=healed).met
+    assert fact(back, in_vain(21, 22), injection=healed).met
+    assert not fact(back, in_vain(19, 22), ok(21, 22, "n2"), injection=healed).met
+    assert not fact(back, in_vain(21, 22), wipe, injection=healed).met
 
 
 def test_a_fault_must_strike_all_its_targets_and_enough_of_them() -> None:
-    assert fact(Premise(Claim.STRUCK)).met and not fact(Premise(Claim.STRUCK, count=2)).met
-    assert not fact(Premise(Claim.STRUCK), episode=replace(CUT, spared=("n2",))).met
+    assert (
+        fact(Precondition(PreconditionKind.STRUCK)).met
+        and not fact(Precondition(PreconditionKind.STRUCK, count=2)).met
+    )
+    assert not fact(Precondition(PreconditionKind.STRUCK), injection=replace(CUT, spared=("n2",))).met
 
 
-def test_a_full_disk_with_too_few_writes_has_missed_its_premise() -> None:
+def test_a_full_disk_with_too_few_writes_has_missed_its_precondition() -> None:
     unmet = replace(CUT, targets=(), spared=("n1",), injected=(idle("0 times", "n1"),))
-    found = fact(Premise(Claim.NEEDED_ROOM, count=2), in_vain(11, 12), ok(12, 13), episode=unmet)
+    found = fact(
+        Precondition(PreconditionKind.NEEDED_ROOM, count=2), in_vain(11, 12), ok(12, 13), injection=unmet
+    )
     assert found.applies and not found.met
-    assert fact(Premise(Claim.NEEDED_ROOM, count=2)).met
+    assert fact(Precondition(PreconditionKind.NEEDED_ROOM, count=2)).met
 
 
 @pytest.mark.parametrize(
-    ("premises", "message"),
+    ("preconditions", "message"),
     [
-        ("writing", "not a list of premises"),
+        ("writing", "not a list of preconditions"),
         ("[{count: 1}]", "missing"),
         ("[{that: successor}]", "name the step"),
         ("[{that: tried, since: cut}]", "no step has that name"),
     ],
 )
-def test_a_wrong_premise_is_refused(premises: str, message: str) -> None:
+def test_a_wrong_precondition_is_refused(preconditions: str, message: str) -> None:
     with pytest.raises(ScenarioError, match=message):
         scenario_file.parse(
-            f"name: x\nmode: sync\nfaults: [{{kill: {{}}, at_s: 1, before: {premises}}}]", "x"
+            f"name: x\nmode: sync\nfaults: [{{kill: {{}}, at_s: 1, before: {preconditions}}}]", "x"
         )

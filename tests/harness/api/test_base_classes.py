@@ -1,4 +1,4 @@
-"""A slip in a plug-in is refused with its cure, and a sound plug-in may have helpers with ordinary names."""
+"""A slip in a plugin is refused with its cure, and a sound plugin may have helpers with ordinary names."""
 
 import re
 from collections.abc import Callable
@@ -134,7 +134,7 @@ def test_a_system_that_reads_no_settings_refuses_them(build: Build) -> None:
         build(SOUND, fsync=False)
 
 
-def test_an_error_of_a_constructor_names_the_plug_in(build: Build) -> None:
+def test_an_error_of_a_constructor_names_the_plugin(build: Build) -> None:
     with pytest.raises(PluginError, match=r"mine.py:Mine can't be made: ZeroDivisionError"):
         build(f"{SOUND}    {INIT}1 / 0")
 
@@ -148,7 +148,7 @@ def test_an_error_of_a_constructor_names_the_plug_in(build: Build) -> None:
         (Workload, "append", "needed_checkers = 'bank'", "needed_checker"),
     ],
 )
-def test_other_plug_ins_are_held_to_their_base_class(
+def test_other_plugins_are_held_to_their_base_class(
     tmp_path: Path, base: type[plugins.Plugin], parent: str, line: str, meant: str
 ) -> None:
     ours = plugins.load(base, parent)

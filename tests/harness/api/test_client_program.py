@@ -60,7 +60,7 @@ def test_answers_may_come_in_any_order() -> None:
         ({"outcome": "unsupported"}, UsageError),
         ({"outcome": "fine"}, NodeError),
         ({"degarded": True}, NodeError),
-        ({"error": "time-out"}, NodeError),
+        ({"error": "timeout"}, NodeError),
         ({"id": "seven"}, NodeError),
         ({"value": "left out"}, NodeError),
     ],

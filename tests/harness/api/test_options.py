@@ -1,4 +1,4 @@
-"""One validator reads the options of all plug-ins."""
+"""One validator reads the options of all plugins."""
 
 import math
 from typing import Annotated, Any, Literal

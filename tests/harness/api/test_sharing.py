@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness import interpreter
 from harness.api import Completed, sharing
-from nodes.systems.sql.account import EmptyFolders, ServiceAccount
+from nodes.systems.sql.account import EmptyDirectories, ServiceAccount
 
 
 class ThisHost:
@@ -33,17 +33,17 @@ def test_the_first_offer_wins_in_all_processes_until_the_command_ends(tmp_path, 
         with sharing.share():
             subprocess.run(interpreter.command("-c", offer), check=True)
         assert (sharing.keep("key", b"second"), sharing.recall("other")) == (b"first", None)
-        assert [folder.stat().st_mode & 0o77 for folder in tmp_path.iterdir()] == [0]
+        assert [directory.stat().st_mode & 0o77 for directory in tmp_path.iterdir()] == [0]
     assert (sharing.keep("key", b"third"), sharing.recall("key")) == (b"third", None)
     assert not list(tmp_path.iterdir())
 
 
-def test_a_run_uses_its_own_value_if_the_folder_is_gone(tmp_path, monkeypatch):
-    monkeypatch.setenv("ACKED_SHARED_FOLDER", str(tmp_path / "gone"))
+def test_a_run_uses_its_own_value_if_the_directory_is_gone(tmp_path, monkeypatch):
+    monkeypatch.setenv("ACKED_SHARED_DIRECTORY", str(tmp_path / "gone"))
     assert sharing.keep("key", b"own") == b"own"
 
 
-def test_later_runs_copy_a_large_data_folder_unless_its_recipe_differs(tmp_path):
+def test_later_runs_copy_a_large_data_directory_unless_its_recipe_differs(tmp_path):
     def data_of(run, recipe):
         account = OwnAccount(ThisHost(), "", {})
         account.home = str(tmp_path / run)
@@ -53,7 +53,7 @@ def test_later_runs_copy_a_large_data_folder_unless_its_recipe_differs(tmp_path)
             (tmp_path / run / "new").mkdir()
             (tmp_path / run / "new/data").write_bytes(os.urandom(7 << 20))
 
-        asyncio.run(EmptyFolders().make(account, "new", [recipe], initialize))
+        asyncio.run(EmptyDirectories().make(account, "new", [recipe], initialize))
         assert [path.name for path in (tmp_path / run).iterdir()] == ["new"]
         return hash((tmp_path / run / "new/data").read_bytes())
 

@@ -32,16 +32,19 @@ SKIPPED = entry("skipped", Verdict.INCONCLUSIVE, skipped="no disk")
 def test_the_verdicts_of_runs_merge_into_the_verdict_of_the_batch(
     runs: list[JournalEntry], allow_skipped: bool, missing: list[str], expected: Verdict
 ) -> None:
-    suite = ListedRuns(map(planned, (*(run.cell for run in runs), *missing)))
+    suite = ListedRuns(map(planned, (*(run.test_case for run in runs), *missing)))
     assert suite.conclude(batch(*runs, allow_skipped=allow_skipped)).verdict is expected
 
 
-TWICE = ListedRuns(replace(planned(name), cell="passed") for name in "ab")
+TWICE = ListedRuns(replace(planned(name), test_case="passed") for name in "ab")
 
 
-def test_a_cell_passes_only_if_all_its_runs_were_made() -> None:
+def test_a_test_case_passes_only_if_all_its_runs_were_made() -> None:
     result = TWICE.conclude(batch(PASSED))
-    assert (result.verdict, result.cells[0].headline) == (Verdict.INCONCLUSIVE, "only 1 of 2 runs were made")
+    assert (result.verdict, result.test_cases[0].headline) == (
+        Verdict.INCONCLUSIVE,
+        "only 1 of 2 runs were made",
+    )
 
 
 @pytest.mark.parametrize(("digests", "verdict"), [("aa", Verdict.PASSED), ("ab", Verdict.INCONCLUSIVE)])
@@ -49,7 +52,7 @@ def test_a_seed_that_gives_two_different_simulations_is_inconclusive(digests: st
     assert TWICE.conclude(batch(*(replace(PASSED, digest=each) for each in digests))).verdict is verdict
 
 
-def test_a_run_name_that_collides_with_a_second_try_is_refused() -> None:
+def test_a_run_name_that_collides_with_a_retry_is_refused() -> None:
     with pytest.raises(UsageError, match="two runs would be called x-again"):
         ListedRuns(map(planned, ("x", "x-again")))
 

@@ -12,7 +12,7 @@ from harness.api.contract import Mode
 from harness.batch import attempts, batch_directory, shrinker
 from harness.batch.counterexamples import ShrinkOrder
 from harness.batch.records import JournalEntry, failed_causes
-from harness.batch.simulation import SimulationRequest, simulate, unjudged
+from harness.batch.simulation import SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.files import Scratch
 from harness.history.record.recording import Recording
@@ -42,19 +42,21 @@ def keys(scenario: Scenario) -> list[str]:
 
 
 def to_script(scenario: Scenario) -> tuple[Scenario, ...]:
-    with Scratch() as folder:
-        lifecycle.perform(Recording(folder, scenario))
-        return shrinker.as_script(scenario, folder)
+    with Scratch() as directory:
+        lifecycle.perform(Recording(directory, scenario))
+        return shrinker.as_script(scenario, directory)
 
 
-def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, folder: Path) -> Scenario:
+def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, directory: Path) -> Scenario:
     async def main() -> None:
-        order = ShrinkOrder(batch=folder, cell="cell", subject="store", key=key, scenario=scenario)
+        order = ShrinkOrder(
+            batch=directory, test_case="test_case", subject="store", key=key, scenario=scenario
+        )
         await order.shrink(maker, math.inf)
         await maker.close()
 
     asyncio.run(main())
-    return scenario_file.load(folder / batch_directory.shortest_file("cell", key))
+    return scenario_file.load(directory / batch_directory.shortest_file("test_case", key))
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +98,7 @@ def test_a_failing_run_shrinks_to_a_few_operations(failing, tmp_path):
     assert len(small.faults) <= 3
     assert len(small.workload_options["calls"]) <= 10
     assert key in keys(small)
-    chart = sequence.drawn(sequence.chart_of(tmp_path / batch_directory.shortest_run("cell", key)))
+    chart = sequence.drawn(sequence.chart_of(tmp_path / batch_directory.shortest_run("test_case", key)))
     assert f"FAILED, says {key.split('/')[0]}: " in chart
     assert ": append " in chart
     assert len(chart.splitlines()) < 150
@@ -136,12 +138,12 @@ class RuleBasedAttempts(attempts.Attempts):
         super().__init__(Interrupts())
         self._rule = rule
 
-    async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
-        summary = summarise(unjudged(planned.scenario), folder=None)
+    async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
+        summary = summarise(unchecked_result(planned.scenario), directory=None)
         if key := self._rule(planned.scenario):
             cause = RootCause(verdict=Verdict.FAILED, checker=key.split("/")[0], key=key, title="lost")
             summary = replace(summary, verdict=Verdict.FAILED, causes=(cause,))
-        return attempts.entry_of(planned, summary, folder, 0.0)
+        return attempts.entry_of(planned, summary, directory, 0.0)
 
 
 def values(scenario: Scenario) -> list[int]:

@@ -1,11 +1,11 @@
 """Which states a run has been through, as texts that do not depend on names and numbers."""
 
 from harness.api.events import Cause, Elected, Medium, Started, Stored, Truncated, Waiting
-from harness.api.injection import Episode, Proof
+from harness.api.injection import Evidence, Injection
 from harness.batch.coverage import features
 
 
-def story(one: str, two: str, *, start: int = 1, at: int = 0):
+def explanation(one: str, two: str, *, start: int = 1, at: int = 0):
     return [
         Stored(node=one, at_ns=at + 1, epoch=101, first=start, last=start + 3, medium=Medium.DISK),
         Stored(node=two, at_ns=at + 2, epoch=101, first=start, last=start, medium=Medium.DISK),
@@ -24,7 +24,7 @@ def story(one: str, two: str, *, start: int = 1, at: int = 0):
 
 
 def test_features_ignore_node_names_times_and_offsets():
-    assert features(story("n1", "n2"), ()) == features(story("n3", "n1", start=70, at=10**9), ())
+    assert features(explanation("n1", "n2"), ()) == features(explanation("n3", "n1", start=70, at=10**9), ())
 
 
 def test_a_waiting_feature_keeps_its_whole_reason_without_numbers():
@@ -38,19 +38,19 @@ def test_a_waiting_feature_keeps_its_whole_reason_without_numbers():
 
 
 def test_only_an_active_fault_changes_the_features():
-    acting = Episode(id=0, fault="pause", targets=("n2",), from_ns=2, until_ns=3)
-    assert features(story("n1", "n2"), (acting,)) != features(story("n1", "n2"), ())
-    over = Episode(id=0, fault="pause", targets=("n2",), from_ns=0, until_ns=0)
-    assert features(story("n1", "n2"), (over,)) == features(story("n1", "n2"), ())
+    acting = Injection(id=0, fault="pause", targets=("n2",), from_ns=2, until_ns=3)
+    assert features(explanation("n1", "n2"), (acting,)) != features(explanation("n1", "n2"), ())
+    over = Injection(id=0, fault="pause", targets=("n2",), from_ns=0, until_ns=0)
+    assert features(explanation("n1", "n2"), (over,)) == features(explanation("n1", "n2"), ())
 
 
 def test_routine_reports_yield_no_features():
-    stored = story("n1", "n2")[:2]
+    stored = explanation("n1", "n2")[:2]
     assert features(stored, ()) == ()
 
 
 def test_electing_a_node_with_a_shorter_log_is_a_feature():
-    behind = story("n1", "n2")
+    behind = explanation("n1", "n2")
     other = [*behind[:2], Elected(
         node="n2", at_ns=3, epoch=201, cause=Cause.ELECTION, heard=("n1", "n2"), log_epoch=101, log_offset=1
     )]  # fmt: skip
@@ -59,12 +59,14 @@ def test_electing_a_node_with_a_shorter_log_is_a_feature():
 
 
 def test_kinds_of_fault_overlap_if_both_certainly_acted_at_one_time():
-    def episode(fault, node, at, shown=True):
+    def injection(fault, node, at, shown=True):
         times = {"from_ns": 0, "injected_ns": at, "healing_ns": at + 10}
-        return Episode(id=at, fault=fault, targets=(node,), injected=(Proof(what="", shown=shown),), **times)
+        return Injection(
+            id=at, fault=fault, targets=(node,), injected=(Evidence(what="", shown=shown),), **times
+        )
 
     def beside_a_pause(*other):
-        return features((), [episode("pause", "n1", 1), episode(*other)])
+        return features((), [injection("pause", "n1", 1), injection(*other)])
 
     assert beside_a_pause("kill", "n1", 5) == ("overlap on one node, kill+pause",)
     assert beside_a_pause("kill", "n2", 5) == ("overlap on two nodes, kill+pause",)

@@ -22,7 +22,7 @@ CODE = (
     "server.yaml", "failover.sh", "path/redis-server",
 )  # fmt: skip
 OTHER = (
-    "adapter/night.log", "adapter/known.yaml", "adapter/env/pyvenv.cfg", "adapter/env/lib/other.py",
+    "adapter/nightly_run.log", "adapter/known.yaml", "adapter/env/pyvenv.cfg", "adapter/env/lib/other.py",
     "adapter/runs/1/acked-files.txt", "adapter/runs/1/logs/server.conf", "adapter/.git/hook.sh",
 )  # fmt: skip
 
@@ -47,7 +47,7 @@ def test_the_fingerprint_changes_only_when_code_changes(name):
     assert (take_fingerprint() != before) == (name in CODE)
 
 
-def test_a_copy_of_the_code_in_another_folder_has_the_same_fingerprint(tmp_path, monkeypatch):
+def test_a_copy_of_the_code_in_another_directory_has_the_same_fingerprint(tmp_path, monkeypatch):
     before = take_fingerprint()
     monkeypatch.chdir(shutil.copytree(".", tmp_path / "copy", copy_function=shutil.copy))
     assert take_fingerprint() == before

@@ -19,16 +19,16 @@ NOW = datetime.now(UTC)
 
 
 def make_run(root: Path, name: str, *, days: int, outcome: Mapping[str, Any] | None, size: int = 0) -> Path:
-    """Make the folder of a run that is over."""
+    """Make the directory of a run that is over."""
     began = NOW - timedelta(days=days)
-    folder = root / f"{began:%Y%m%dT%H%M%SZ}-{name}-s1"
-    (folder / "evidence").mkdir(parents=True)
-    files.begin(folder)
-    files.write(folder / "evidence" / "n1.jsonl", b"x" * size)
-    files.write_json(folder / "run.json", run_directory.describe(1, ["acked"], began))
+    directory = root / f"{began:%Y%m%dT%H%M%SZ}-{name}-s1"
+    (directory / "evidence").mkdir(parents=True)
+    files.begin(directory)
+    files.write(directory / "evidence" / "n1.jsonl", b"x" * size)
+    files.write_json(directory / "run.json", run_directory.describe(1, ["acked"], began))
     if outcome is not None:
-        files.write_json(folder / "results.json", outcome)
-    return folder
+        files.write_json(directory / "results.json", outcome)
+    return directory
 
 
 @pytest.fixture
@@ -45,8 +45,8 @@ def remaining_runs(root: Path) -> list[str]:
 
 
 def prune(root: Path) -> None:
-    for folder in root.iterdir():
-        retention.remove(folder)
+    for directory in root.iterdir():
+        retention.remove(directory)
 
 
 @pytest.mark.parametrize(
@@ -62,11 +62,11 @@ def test_expired_runs_are_chosen_first_and_violations_last(
     root: Path, expired: str, most_bytes: int, chosen: list[str]
 ) -> None:
     runs = [retention.describe(path, datetime.fromisoformat(path.name[:16])) for path in root.iterdir()]
-    runs = [replace(run, failure=run.folder) for run in runs]
+    runs = [replace(run, failure=run.directory) for run in runs]
     surplus = retention.choose_surplus(
-        runs, expired=lambda run: f"-{expired}-" in run.folder, most_bytes=most_bytes
+        runs, expired=lambda run: f"-{expired}-" in run.directory, most_bytes=most_bytes
     )
-    assert [run.folder.split("-")[1] for run in surplus] == chosen
+    assert [run.directory.split("-")[1] for run in surplus] == chosen
 
 
 def test_a_renamed_run_and_a_directory_of_the_user_stay(root: Path) -> None:
@@ -97,7 +97,7 @@ def test_a_file_of_the_user_keeps_its_run_whatever_its_name(root: Path, name: st
     assert remaining_runs(root) == ["old"]
 
 
-def test_copies_stay_but_a_restored_folder_is_pruned(
+def test_copies_stay_but_a_restored_directory_is_pruned(
     root: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     old, bad = next(root.glob("*-old-*")), next(root.glob("*-bad-*"))
@@ -114,7 +114,7 @@ def test_copies_stay_but_a_restored_folder_is_pruned(
 def test_a_run_that_was_killed_while_it_wrote_is_pruned(root: Path) -> None:
     killed = next(root.glob("*-killed-*"))
     files.claim(killed / "results.json").with_name(".results.json.part").touch()
-    files.claim(killed / "cells/begun").mkdir(parents=True)
+    files.claim(killed / "test_cases/begun").mkdir(parents=True)
     prune(root)
     assert remaining_runs(root) == []
 

@@ -1,4 +1,4 @@
-"""A run gets a second try only if it has no verdict, and both tries are kept."""
+"""A run gets a retry only if it has no verdict, and both tries are kept."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.analysis import run_analysis
 from harness.api.checker import CheckResult
-from harness.api.injection import Episode, Proof
+from harness.api.injection import Evidence, Injection
 from harness.batch import retries
 from harness.batch.records import JournalEntry
 from harness.history.record import starvation
@@ -40,12 +40,15 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp
         "doubtful": ("inconclusive", Verdict.INCONCLUSIVE),
     }
     result = work(tmp_path, *wanted)
-    first = {cell.name: cell.example.first_try for cell in result.cells}
-    found = {cell.name: (cell.state, first[cell.name] and first[cell.name].verdict) for cell in result.cells}
+    first = {test_case.name: test_case.example.first_try for test_case in result.test_cases}
+    found = {
+        test_case.name: (test_case.state, first[test_case.name] and first[test_case.name].verdict)
+        for test_case in result.test_cases
+    }
     assert found == wanted
-    again = sorted(path.parent.name for path in tmp_path.glob("cells/*-again/results.json"))
+    again = sorted(path.parent.name for path in tmp_path.glob("test_cases/*-again/results.json"))
     assert again == ["doubtful-again", "starved-always-again", "starved-crash-again", "starved-once-again"]
-    assert (tmp_path / first["starved-once"].folder / "results.json").is_file()
+    assert (tmp_path / first["starved-once"].directory / "results.json").is_file()
     description = summary_text.first_try(first["starved-crash"])
     assert (
         "ended as error: " in description
@@ -70,41 +73,39 @@ def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried(tm
         (entry("x", Verdict.FAILED, interrupted=True), "failed"),
     ],
 )
-def test_a_second_try_that_was_cut_short_counts_only_with_a_violation(
-    second: JournalEntry, outcome: str
-) -> None:
-    first = FirstTry(verdict=Verdict.INCONCLUSIVE, why="", folder="")
+def test_a_retry_that_was_cut_short_counts_only_with_a_violation(second: JournalEntry, outcome: str) -> None:
+    first = FirstTry(verdict=Verdict.INCONCLUSIVE, why="", directory="")
     assert retries.combine(inconclusive_entry(), first, second).summary.outcome == outcome
 
 
-def proof(shown: bool) -> tuple[Proof, ...]:
-    return (Proof(what="", shown=shown),)
+def evidence(shown: bool) -> tuple[Evidence, ...]:
+    return (Evidence(what="", shown=shown),)
 
 
-SOUND = Episode(
+SOUND = Injection(
     id=0,
     fault="kill",
     targets=("n1",),
     from_ns=20 * S,
     until_ns=21 * S,
-    injected=proof(True),
-    healed=proof(True),
+    injected=evidence(True),
+    healed=evidence(True),
 )
-REFUSED = Episode(id=1, fault="promote", targets=("n2",), from_ns=30 * S, until_ns=31 * S, error="refused")
-UNSEEN = Episode(
+REFUSED = Injection(id=1, fault="promote", targets=("n2",), from_ns=30 * S, until_ns=31 * S, error="refused")
+UNSEEN = Injection(
     id=2,
     fault="kill",
     targets=("n1",),
     from_ns=30 * S,
     until_ns=31 * S,
-    injected=proof(False),
-    healed=proof(True),
+    injected=evidence(False),
+    healed=evidence(True),
 )
 UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answer")
 
 
 @pytest.mark.parametrize(
-    "episodes,course,starved_s,excused",
+    "injections,course,starved_s,excused",
     [
         ((SOUND, REFUSED), RunState(), 30, True),
         ((SOUND, REFUSED), RunState(), 27, True),  # its process was started late
@@ -118,16 +119,16 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
     ],
 )
 def test_cpu_starvation_explains_only_errors_at_the_same_time(
-    tmp_path: Path, episodes: tuple[Episode, ...], course: RunState, starved_s: int, excused: bool
+    tmp_path: Path, injections: tuple[Injection, ...], course: RunState, starved_s: int, excused: bool
 ) -> None:
     starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
     check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
-    result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, episodes=episodes)
+    result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, injections=injections)
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
-    summary = replace(summarise(result, folder=None), backend="local")
+    summary = replace(summarise(result, directory=None), backend="local")
     first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is excused

@@ -14,7 +14,7 @@ import pytest
 
 from harness.batch import batch_directory, workers
 from harness.batch.attempts import Attempts
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from harness.run import signals
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
@@ -25,12 +25,12 @@ from tests.support.waiting import alive, wait_until
 pytestmark = pytest.mark.slow
 
 
-def errors(folder: Path, *names: str) -> list[str | None]:
-    return [cell.example.error for cell in work(folder, *names).cells]
+def errors(directory: Path, *names: str) -> list[str | None]:
+    return [test_case.example.error for test_case in work(directory, *names).test_cases]
 
 
-def journal(folder: Path) -> list[str]:
-    return sorted(run.cell for run in batch_directory.read(folder).runs)
+def journal(directory: Path) -> list[str]:
+    return sorted(run.test_case for run in batch_directory.read(directory).runs)
 
 
 def test_runs_start_and_are_reported_in_their_order(tmp_path: Path) -> None:
@@ -39,7 +39,9 @@ def test_runs_start_and_are_reported_in_their_order(tmp_path: Path) -> None:
     assert list(states(result).items()) == list(zip(names, ("passing", "passing", "failing"), strict=True))
     assert list(watcher.begun) == names
     assert sorted(watcher.done) == journal(tmp_path) == sorted(names)
-    assert [cell.example.folder for cell in result.cells] == [f"cells/{name}" for name in names]
+    assert [test_case.example.directory for test_case in result.test_cases] == [
+        f"test_cases/{name}" for name in names
+    ]
     assert (result.verdict, result.interrupted, result.gaps) == (Verdict.FAILED, False, ())
 
 
@@ -50,11 +52,11 @@ def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> 
     assert (killed, passed) == ("killed by signal 9", None)
 
 
-def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_second_try(tmp_path: Path) -> None:
-    (cell,) = work(tmp_path, planned("hang", limit_s=2)).cells
-    assert (cell.state, cell.headline) == ("error", "the run had not ended after 2 s")
-    assert cell.example.first_try is None
-    grandchild = int((tmp_path / "cells" / "hang" / "grandchild").read_text())
+def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_retry(tmp_path: Path) -> None:
+    (test_case,) = work(tmp_path, planned("hang", limit_s=2)).test_cases
+    assert (test_case.state, test_case.headline) == ("error", "the run had not ended after 2 s")
+    assert test_case.example.first_try is None
+    grandchild = int((tmp_path / "test_cases" / "hang" / "grandchild").read_text())
     wait_until(lambda: not alive(grandchild), "the grandchild is gone", 10)
 
 
@@ -70,26 +72,26 @@ def test_a_violation_stands_although_its_process_crashes_afterwards(tmp_path: Pa
 
 def test_a_skipped_run_starts_no_process(tmp_path: Path) -> None:
     result = work(tmp_path, planned("passed", skipped="no disk"))
-    assert (result.verdict, result.cells[0].headline) == (Verdict.INCONCLUSIVE, "no disk")
-    assert not (tmp_path / "cells").exists()
+    assert (result.verdict, result.test_cases[0].headline) == (Verdict.INCONCLUSIVE, "no disk")
+    assert not (tmp_path / "test_cases").exists()
 
 
 def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) -> None:
-    (tmp_path / "cells" / "passed.stdout").mkdir(parents=True)
-    passed, failed = work(tmp_path, "passed", "failed", jobs=1).cells
+    (tmp_path / "test_cases" / "passed.stdout").mkdir(parents=True)
+    passed, failed = work(tmp_path, "passed", "failed", jobs=1).test_cases
     assert "passed.stdout: can't be written: Is a directory" in passed.example.first_try.why
     assert failed.state == "failing"
 
 
 def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_path: Path) -> None:
-    def echo(scenario: Path, folder: Path) -> Sequence[str]:
+    def echo(scenario: Path, directory: Path) -> Sequence[str]:
         return (
             "sh",
             "-c",
             'echo "$@"; exec "$0" "$1" passed "$2"',
             sys.executable,
             str(batch.FAKE),
-            str(folder),
+            str(directory),
         )
 
     runs = [planned(f"{kind}-{number}", kind) for kind in ("ssh", "local") for number in (1, 2)]
@@ -98,7 +100,7 @@ def test_runs_on_hosts_go_one_at_a_time_and_only_they_get_the_host_options(tmp_p
     assert watcher.begun["local-2"] == {"ssh-1", "local-1"}
     assert "ssh-1" not in watcher.begun["ssh-2"]
     with_hosts = [
-        path.stem for path in sorted(tmp_path.glob("cells/*.stdout")) if "--node a" in path.read_text()
+        path.stem for path in sorted(tmp_path.glob("test_cases/*.stdout")) if "--node a" in path.read_text()
     ]
     assert with_hosts == ["ssh-1", "ssh-2"]
 
@@ -133,7 +135,7 @@ def test_a_resume_does_not_repeat_a_failed_run_that_is_missing_from_the_journal(
     tmp_path: Path, name: str, made_again: bool
 ) -> None:
     watcher, first = Watched(), work(tmp_path, name)
-    (tmp_path / "journal.jsonl").write_text('{"cell": "vio')
+    (tmp_path / "journal.jsonl").write_text('{"test_case": "vio')
     result = work(tmp_path, name, watcher=watcher, starts=2)
     assert (result.verdict, result.gaps, bool(watcher.begun)) == (first.verdict, (), made_again)
 
@@ -144,7 +146,7 @@ def test_a_full_disk_ends_the_batch_and_loses_no_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str, name: str, verdict: Verdict
 ) -> None:
     def fail(*_: object) -> None:
-        raise FolderError("No space left on device")
+        raise DirectoryError("No space left on device")
 
     monkeypatch.setattr(batch_directory, writer, fail)
     result = work(tmp_path, name, "slow-passed", jobs=1)
@@ -157,22 +159,22 @@ def test_a_full_disk_ends_the_batch_and_loses_no_violation(
 
 @pytest.fixture
 def start() -> Iterator[Callable[..., subprocess.Popen[str]]]:
-    """Return `start(folder, *names)`. The batch ends with the test, even if the test fails."""
+    """Return `start(directory, *names)`. The batch ends with the test, even if the test fails."""
 
-    def started(folder: Path, *names: str) -> subprocess.Popen[str]:
-        argv = [sys.executable, batch.__file__, str(folder), *names]
+    def started(directory: Path, *names: str) -> subprocess.Popen[str]:
+        argv = [sys.executable, batch.__file__, str(directory), *names]
         driver = subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, start_new_session=True)
         stack.enter_context(driver)
         stack.callback(driver.kill)
-        wait_until(lambda: len(list(folder.glob("cells/*/pid"))) == 2, "two runs are in progress")
+        wait_until(lambda: len(list(directory.glob("test_cases/*/pid"))) == 2, "two runs are in progress")
         return driver
 
     with ExitStack() as stack:
         yield started
 
 
-def pids(folder: Path) -> list[int]:
-    return [int(path.read_text()) for path in sorted(folder.glob("cells/*/pid"))]
+def pids(directory: Path) -> list[int]:
+    return [int(path.read_text()) for path in sorted(directory.glob("test_cases/*/pid"))]
 
 
 @pytest.mark.parametrize("number", signals.SIGNALS)
@@ -181,28 +183,28 @@ def test_an_interrupt_asks_the_runs_to_end_and_starts_no_more(
 ) -> None:
     driver = start(tmp_path, "polite", "polite-2", "passed")
     os.killpg(driver.pid, number)
-    cells = {"polite": "passing", "polite-2": "passing", "passed": "not run"}
-    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
-    assert (tmp_path / "cells" / "polite" / "signals").read_text() == "SIGTERM\n"
-    assert not (tmp_path / "cells" / "passed").exists()
+    test_cases = {"polite": "passing", "polite-2": "passing", "passed": "not run"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", test_cases]
+    assert (tmp_path / "test_cases" / "polite" / "signals").read_text() == "SIGTERM\n"
+    assert not (tmp_path / "test_cases" / "passed").exists()
 
 
 def test_a_second_interrupt_kills_the_runs_and_keeps_their_results(start, tmp_path: Path) -> None:
     driver = start(tmp_path, "stubborn", "done-but-stubborn")
     running = pids(tmp_path)
     driver.send_signal(signal.SIGINT)
-    wait_until(lambda: len(list(tmp_path.glob("cells/*/signals"))) == 2, "both saw the first interrupt")
+    wait_until(lambda: len(list(tmp_path.glob("test_cases/*/signals"))) == 2, "both saw the first interrupt")
     driver.send_signal(signal.SIGINT)
-    cells = {"stubborn": "not run", "done-but-stubborn": "passing"}
-    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", cells]
+    test_cases = {"stubborn": "not run", "done-but-stubborn": "passing"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "inconclusive", test_cases]
     assert not any(map(alive, running))
 
 
 def test_an_interrupted_run_enters_the_journal_only_with_a_violation(start, tmp_path: Path) -> None:
     driver = start(tmp_path, "cut-inconclusive", "cut-failed")
     driver.send_signal(signal.SIGINT)
-    cells = {"cut-inconclusive": "inconclusive", "cut-failed": "failing"}
-    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "failed", cells]
+    test_cases = {"cut-inconclusive": "inconclusive", "cut-failed": "failing"}
+    assert json.loads(driver.communicate(timeout=20)[0]) == [True, "failed", test_cases]
     assert journal(tmp_path) == ["cut-failed"]
 
 

@@ -27,13 +27,13 @@ def test_a_simulation_that_runs_twice_gives_the_same_reply() -> None:
 def test_a_seed_gives_the_same_run_on_every_python() -> None:
     """Renew the hash after a change of the store or the simulator, and then run this on the other Pythons."""
     files = simulate(scenario(4, FuzzTarget(span_s=4.0)), with_files=True).files
-    recorded = files["episodes.jsonl"] + files["history.jsonl"]
-    assert hashlib.sha256(recorded).hexdigest()[:16] == "e48643269ac1c74d"
+    recorded = files["injections.jsonl"] + files["history.jsonl"]
+    assert hashlib.sha256(recorded).hexdigest()[:16] == "2688b06d54c97b93"
 
 
 def test_a_second_run_that_differs_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     digests = iter(("one", "another"))
-    monkeypatch.setattr(simulation, "digest", lambda folder: next(digests))
+    monkeypatch.setattr(simulation, "digest", lambda directory: next(digests))
     summary = simulate(SHORT, twice=True).summary
     assert summary.verdict is Verdict.ERROR
     assert summary.error == "HarnessError: one seed gave two different runs: one and another"
@@ -43,7 +43,7 @@ def test_the_digest_changes_with_any_file_of_a_recording(tmp_path: Path) -> None
     (tmp_path / "logs/n1").mkdir(parents=True)
     (tmp_path / "evidence").mkdir()
     seen = {simulation.digest(tmp_path)}
-    for name in ("history.jsonl", "episodes.jsonl", "results.json", "evidence/n1.jsonl", "logs/n1/x"):
+    for name in ("history.jsonl", "injections.jsonl", "results.json", "evidence/n1.jsonl", "logs/n1/x"):
         for data in (b"1", b"2"):
             (tmp_path / name).write_bytes(data)
             seen.add(simulation.digest(tmp_path))

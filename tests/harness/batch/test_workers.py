@@ -58,7 +58,7 @@ async def open_attempts() -> AsyncIterator[Attempts]:
 
 async def make(maker: Attempts, place: Path, scenario: Scenario = SHORT, **more: Any) -> JournalEntry:
     planned = PlannedRun(
-        name="run", cell="cell", scenario=scenario, recording=RecordingPolicy.DISCARD, **more
+        name="run", test_case="test_case", scenario=scenario, recording=RecordingPolicy.DISCARD, **more
     )
     return await maker.make(planned, place / "run", math.inf)
 
@@ -106,10 +106,10 @@ def test_an_endless_run_is_killed_at_its_time_limit(started: Started, tmp_path: 
     assert (entry.hung, entry.summary.error) == (True, "the run had not ended after 1 s")
 
 
-def test_an_interrupt_stops_the_worker_and_removes_its_scratch_folders(
+def test_an_interrupt_stops_the_worker_and_removes_its_scratch_directories(
     started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A run is recorded in memory, and the code with its planted bug is in the temporary folder."""
+    """A run is recorded in memory, and the code with its planted bug is in the temporary directory."""
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.setenv("TMP", str(tmp_path))
     monkeypatch.delenv("TEMP", raising=False)
@@ -122,14 +122,14 @@ def test_an_interrupt_stops_the_worker_and_removes_its_scratch_folders(
         async with open_attempts() as maker:
             running = asyncio.create_task(make(maker, tmp_path, ENDLESS))
             await asyncio.to_thread(wait_until, lambda: any(tmp_path.rglob("*.py")), "no bug was planted")
-            folders = [each for each in held() if each.name.startswith("acked-scratch-")]
+            directories = [each for each in held() if each.name.startswith("acked-scratch-")]
             maker.interrupts.stop.set()
             assert (await running).summary.interrupted
-            return folders
+            return directories
 
-    folders = asyncio.run(main())
-    assert {each.parent for each in folders} == {tmp_path, Path(in_memory() or tmp_path)}
-    assert not any(each.exists() for each in folders)
+    directories = asyncio.run(main())
+    assert {each.parent for each in directories} == {tmp_path, Path(in_memory() or tmp_path)}
+    assert not any(each.exists() for each in directories)
     assert not alive(started[0].pid)
 
 

@@ -22,24 +22,24 @@ LOSSY = """
 """
 
 
-def acked(folder: Path, line: str) -> tuple[int, dict[str, Any]]:
+def acked(directory: Path, line: str) -> tuple[int, dict[str, Any]]:
     argv = [sys.executable, "-m", "harness", *line.split(), "--json"]
-    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    done = subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False)
     print(done.stderr)
     return done.returncode, json.loads(done.stdout)
 
 
 def states(result: dict[str, Any]) -> dict[str, str]:
-    return {cell["name"]: cell["state"] for cell in result["cells"]}
+    return {test_case["name"]: test_case["state"] for test_case in result["test_cases"]}
 
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with two scenarios, and with their batch in `both`."""
+    """A directory with two scenarios, and with their batch in `both`."""
     home = tmp_path_factory.mktemp("batches")
     (home / "calm.yaml").write_text(CALM)
     (home / "lossy.yaml").write_text(LOSSY)
-    code, result = acked(home, "run calm.yaml lossy.yaml --folder both")
+    code, result = acked(home, "run calm.yaml lossy.yaml --directory both")
     assert (code, states(result)) == (1, {"calm": "passing", "lossy": "failing"})
     return home
 
@@ -50,32 +50,32 @@ def test_a_saved_failed_scenario_fails_again_when_it_is_run(home: Path) -> None:
     assert (code, result["name"]) == (1, "lossy")
 
 
-def test_a_run_folder_without_scenario_json_is_refused(home: Path, tmp_path: Path) -> None:
-    copy = shutil.copytree(home / "both/cells/calm", tmp_path / "copy")
+def test_a_run_directory_without_scenario_json_is_refused(home: Path, tmp_path: Path) -> None:
+    copy = shutil.copytree(home / "both/test_cases/calm", tmp_path / "copy")
     (copy / "scenario.json").unlink()
     assert acked(tmp_path, "run copy")[0] == 64
 
 
 def test_a_recorded_run_is_made_again_as_often_as_asked(home: Path) -> None:
-    code, result = acked(home, "run both/cells/lossy --times 2")
+    code, result = acked(home, "run both/test_cases/lossy --times 2")
     assert (code, result["gaps"], result["findings"][0]["runs"]) == (1, [], 2)
-    runs = (home / "both/cells/lossy", *Path(result["folder"]).glob("cells/*/"))
+    runs = (home / "both/test_cases/lossy", *Path(result["directory"]).glob("test_cases/*/"))
     assert len({(run / "history.jsonl").read_bytes() for run in runs}) == 1 < len(runs)
 
 
 def test_repeating_with_new_seeds_ends_at_the_first_violation(home: Path) -> None:
     _, result = acked(home, "run calm.yaml lossy.yaml --repeat 2 --jobs 1")
-    assert [cell["runs"] for cell in result["cells"]] == [2, 1]
+    assert [test_case["runs"] for test_case in result["test_cases"]] == [2, 1]
 
 
 def test_a_batch_continues_only_with_resume_and_the_same_command(home: Path) -> None:
     journal = (home / "both/journal.jsonl").read_bytes()
     for line, message in (
-        ("run calm.yaml lossy.yaml --folder both", "not empty"),
+        ("run calm.yaml lossy.yaml --directory both", "not empty"),
         ("run calm.yaml --resume .", "not empty"),
         (
             "run calm.yaml lossy.yaml --seed 9 --resume both",
-            "that was `acked run calm.yaml lossy.yaml --folder",
+            "that was `acked run calm.yaml lossy.yaml --directory",
         ),
     ):
         code, result = acked(home, line)
@@ -88,16 +88,16 @@ def test_a_batch_continues_only_with_resume_and_the_same_command(home: Path) -> 
 def test_a_journal_that_lost_its_violation_never_passes(home: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(home / "both", tmp_path / "both")
     (copy / "journal.jsonl").write_text("")
-    shutil.rmtree(copy / "cells")
+    shutil.rmtree(copy / "test_cases")
     _, result = acked(home, f"run calm.yaml lossy.yaml --resume {copy}")
     assert result["damaged"] and "had lost 2 runs" in result["gaps"][0]
 
 
-def test_a_journal_entry_with_a_damaged_cell_name_is_an_error(home: Path, tmp_path: Path) -> None:
+def test_a_journal_entry_with_a_damaged_test_case_name_is_an_error(home: Path, tmp_path: Path) -> None:
     journal = shutil.copytree(home / "both", tmp_path / "both") / "journal.jsonl"
-    journal.write_text(journal.read_text().replace('"cell":"lossy"', '"cell":"lousy"'))
+    journal.write_text(journal.read_text().replace('"test_case":"lossy"', '"test_case":"lousy"'))
     code, result = acked(home, f"run calm.yaml lossy.yaml --resume {journal.parent} --fail-on failed")
-    assert code == 3 and "lossy has the wrong cell" in result["gaps"][0]
+    assert code == 3 and "lossy has the wrong test case" in result["gaps"][0]
 
 
 def test_a_resumed_batch_that_is_killed_leaves_no_old_report(tmp_path: Path) -> None:
@@ -116,37 +116,39 @@ def test_an_interrupted_verification_says_how_to_resume(home: Path, tmp_path: Pa
     line = f"verify {home}/calm.yaml --backend sim --set time_limit_s=9999"
     argv = [sys.executable, "-m", "harness", *line.split()]
     with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
-        wait_until(lambda: any(tmp_path.glob("runs/latest/cells/calm/history.jsonl")), "the run has begun")
-        folder = (tmp_path / "runs/latest").resolve()
-        refused = acked(tmp_path, f"{line} --resume {folder}")[1]
+        wait_until(
+            lambda: any(tmp_path.glob("runs/latest/test_cases/calm/history.jsonl")), "the run has begun"
+        )
+        directory = (tmp_path / "runs/latest").resolve()
+        refused = acked(tmp_path, f"{line} --resume {directory}")[1]
         process.send_signal(signal.SIGINT)
         out, _ = process.communicate()
     assert "another command still works" in refused["error"]
-    assert process.returncode == 130 and f"to go on: acked {line} --resume {folder}\n" in out
-    code, result = acked(tmp_path, f"{line} --resume {folder} --budget 1s")
+    assert process.returncode == 130 and f"to go on: acked {line} --resume {directory}\n" in out
+    code, result = acked(tmp_path, f"{line} --resume {directory} --budget 1s")
     assert (code, states(result)) == (2, {"calm": "not run"})
     assert "resumed 1 time" in result["about"]
 
 
-def test_a_run_that_the_budget_cuts_short_leaves_no_folder(home: Path, tmp_path: Path) -> None:
+def test_a_run_that_the_budget_cuts_short_leaves_no_directory(home: Path, tmp_path: Path) -> None:
     line = f"verify {home}/calm.yaml --backend sim --set time_limit_s=9999 --budget 2s --fail-on failed"
     assert acked(tmp_path, line)[0] == 2
-    assert list(tmp_path.glob("runs/latest/cells/*")) == []
+    assert list(tmp_path.glob("runs/latest/test_cases/*")) == []
 
 
 def test_a_verification_shrinks_its_finding_to_a_scenario_that_shows_it(home: Path) -> None:
     _, result = acked(home, "verify lossy.yaml --backend sim --shrink")
-    folder, (finding,) = Path(result["folder"]), result["findings"]
+    directory, (finding,) = Path(result["directory"]), result["findings"]
     assert finding["shortest"]["complete"] and finding["shortest"]["operations"] <= 2
-    assert f'href="{finding["shortest"]["run"]}/report.html"' in (folder / "report.html").read_text()
-    assert Manifest(folder).foreign(folder) == []
-    _, again = acked(folder, f"run {finding['shortest']['file']} --results {home}/runs")
+    assert f'href="{finding["shortest"]["run"]}/report.html"' in (directory / "report.html").read_text()
+    assert Manifest(directory).foreign(directory) == []
+    _, again = acked(directory, f"run {finding['shortest']['file']} --results {home}/runs")
     assert again["causes"][0]["key"] == finding["key"]
 
 
-def test_max_size_removes_run_folders_and_changes_no_verdict(home: Path, tmp_path: Path) -> None:
-    code, result = acked(home, f"run calm.yaml lossy.yaml --max-size 0M --folder {tmp_path}/small")
+def test_max_size_removes_run_directories_and_changes_no_verdict(home: Path, tmp_path: Path) -> None:
+    code, result = acked(home, f"run calm.yaml lossy.yaml --max-size 0M --directory {tmp_path}/small")
     assert (code, states(result)) == (1, {"calm": "passing", "lossy": "failing"})
-    assert list(tmp_path.glob("small/cells/*/")) == []
+    assert list(tmp_path.glob("small/test_cases/*/")) == []
     assert [path.name for path in tmp_path.iterdir()] == ["small"]
     assert ["name: lossy" in path.read_text() for path in tmp_path.glob("small/failed/*")] == [True]

@@ -1,4 +1,4 @@
-"""`acked list` asks the plug-ins and the machines themselves."""
+"""`acked list` asks the plugins and the machines themselves."""
 
 import json
 import os

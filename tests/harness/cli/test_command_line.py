@@ -1,4 +1,4 @@
-"""The command line: exit codes, one JSON object, one line for a mistake, and what is left in a run's folder."""
+"""The command line: exit codes, one JSON object, one line for a mistake, and what is left in a run's directory."""
 
 import functools
 import json
@@ -19,8 +19,8 @@ from harness.batch.suite import ListedRuns
 from harness.cli import batches, command_line, commands
 from harness.cli.commands import verify
 from harness.cli.display import Display
-from harness.errors import AckedError, FolderError, HarnessError, KilledError, MissingError, UsageError
-from harness.history.record.batch_result import CellResult, CellState
+from harness.errors import AckedError, DirectoryError, HarnessError, KilledError, MissingError, UsageError
+from harness.history.record.batch_result import TestCaseResult, TestCaseState
 from harness.history.record.recording import Recording
 from harness.history.record.result import Latency, Rpo, RunResult
 from harness.history.record.summary import RunSummary
@@ -38,7 +38,7 @@ Acked = Callable[..., tuple[int, str, str]]
 
 @pytest.fixture(autouse=True)
 def installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Stand-ins for the plug-ins, and an empty folder to work in."""
+    """Stand-ins for the plugins, and an empty directory to work in."""
     install(monkeypatch)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "s.yaml").write_text(SCENARIO)
@@ -76,7 +76,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["verify", "--fault", "crash"], "acked: --fault crash: unknown fault; allowed: bit-rot, clock-drift"),
         (["verify", "--scenario", "primary-destroyd"], "unknown scenario; did you mean 'primary-destroyed'?"),
         (["verify", "--scenario", "nothing"], "acked: --scenario nothing: unknown scenario"),
-        (["verify", "--scenario", "textbook-tale"], "unknown scenario; did you mean 'textbook-tail'?"),
+        (["verify", "--scenario", "example-tale"], "unknown scenario; did you mean 'example-tail'?"),
         (["verify", "--scenario", "14a-redis-failover"], "run it with `acked run 14a-redis-failover`"),
         (["run", "primary-restarts"], "run it with `acked verify --scenario primary-restarts`"),
         (["verify", "--backend", "sim"], "acked: --backend sim: no backend is called 'sim' (installed"),
@@ -93,7 +93,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["run", "s.yaml", "--times", "2", "--repeat", "2"], "choose one"),
         (["run", "s.yaml", "s.yaml"], "two runs would be called s"),
         (["verify", "--nodes", "0"], "0 is not in the range 1<=x<=99"),
-        (["check", "gone"], "acked: gone: there is no such run folder\n"),
+        (["check", "gone"], "acked: gone: there is no such run directory\n"),
     ],
 )  # fmt: skip
 def test_a_usage_error_exits_with_64_and_a_message_without_traceback(
@@ -154,14 +154,14 @@ def test_a_plugin_that_raises_is_named_and_its_traceback_kept(
         assert "in fail" in file.read_text()
 
 
-def test_a_results_folder_that_the_machines_refuse_is_not_created(
+def test_a_results_directory_that_the_machines_refuse_is_not_created(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def refuse(self: StubBackend, folder: Path) -> None:
-        raise UsageError(f"{folder} can't be seen on the machines")
+    def refuse(self: StubBackend, directory: Path) -> None:
+        raise UsageError(f"{directory} can't be seen on the machines")
 
-    monkeypatch.setattr(StubBackend, "refuse_folder", refuse, raising=False)
-    for args in (["run", "s.yaml"], ["run", "s.yaml", "--folder", "runs"], ["verify"]):
+    monkeypatch.setattr(StubBackend, "refuse_directory", refuse, raising=False)
+    for args in (["run", "s.yaml"], ["run", "s.yaml", "--directory", "runs"], ["verify"]):
         assert acked(*args) == (64, "", "acked: runs can't be seen on the machines\n")
         assert not (tmp_path / "runs").exists()
 
@@ -214,7 +214,7 @@ def test_the_exit_code_of_a_run_is_its_verdict(
     assert Path(out.splitlines()[-1].removeprefix("page: ")).is_file()
 
 
-def test_a_run_leaves_a_complete_folder(
+def test_a_run_leaves_a_complete_directory(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     entered = StubBackend.entered
@@ -222,19 +222,19 @@ def test_a_run_leaves_a_complete_folder(
     code, out, _ = acked("run", "s.yaml", "--results", "kept", "--json")
     assert code == 0
     assert StubBackend.entered == entered + 1
-    folder = tmp_path / "kept" / "latest"
-    assert sorted(path.name for path in folder.iterdir()) == [
+    directory = tmp_path / "kept" / "latest"
+    assert sorted(path.name for path in directory.iterdir()) == [
         "acked-files.txt",
         "junit.xml", "progress.jsonl", "report.html", "results.json", "run.json", "scenario.yaml", "summary.md"
     ]  # fmt: skip
-    assert ran[0][1] == folder.resolve()
-    assert (folder / "scenario.yaml").read_text() == SCENARIO
-    kept = json.loads((folder / "run.json").read_text())
+    assert ran[0][1] == directory.resolve()
+    assert (directory / "scenario.yaml").read_text() == SCENARIO
+    kept = json.loads((directory / "run.json").read_text())
     assert kept["seed"] == 3
     assert kept["ended"] >= kept["started"]
     result = json.loads(out)
     assert (result["verdict"], result["acknowledged"], result["seed"]) == ("passed", 812, 3)
-    assert result["folder"] == str(folder.resolve())
+    assert result["directory"] == str(directory.resolve())
     assert {
         "lost",
         "permitted",
@@ -252,19 +252,19 @@ def test_the_saved_scenario_includes_the_overrides_of_the_command_line(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     ran = conclude(monkeypatch)
-    acked("run", "s.yaml", "--seed", "9", "--set", "nodes=5", "--folder", "here")
+    acked("run", "s.yaml", "--seed", "9", "--set", "nodes=5", "--directory", "here")
     assert (ran[0][0].seed, ran[0][0].nodes) == (9, 5)
-    acked("run", "here/scenario.yaml", "--folder", "again")
+    acked("run", "here/scenario.yaml", "--directory", "again")
     assert ran[1][0] == ran[0][0]
     assert (tmp_path / "here" / "scenario.yaml").read_text() == (
         tmp_path / "again" / "scenario.yaml"
     ).read_text()
 
 
-def test_a_run_refuses_a_folder_that_is_not_empty(acked: Acked, tmp_path: Path) -> None:
-    code, _, err = acked("run", "s.yaml", "--folder", ".")
+def test_a_run_refuses_a_directory_that_is_not_empty(acked: Acked, tmp_path: Path) -> None:
+    code, _, err = acked("run", "s.yaml", "--directory", ".")
     assert code == 64
-    assert "not empty; a run needs a folder of its own" in err
+    assert "not empty; a run needs a directory of its own" in err
 
 
 @pytest.mark.parametrize(
@@ -296,8 +296,8 @@ def test_each_kind_of_exception_has_its_exit_code_and_message(
 def test_an_unwritable_report_turns_a_pass_into_an_error_and_keeps_a_violation(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(folder: Path) -> Path:
-        raise FolderError("runs: can't be written: No space left on device")
+    def fail(directory: Path) -> Path:
+        raise DirectoryError("runs: can't be written: No space left on device")
 
     monkeypatch.setattr(run_page, "write_run", fail)
     for verdict, code in ((Verdict.PASSED, 3), (Verdict.FAILED, 1)):
@@ -317,20 +317,20 @@ def test_an_unjudged_run_prints_the_command_that_judges_it(
     execute = lifecycle.perform
 
     def record(recording: Recording, **options: Any) -> RunResult:
-        (recording.folder / "history.jsonl").write_text("")
+        (recording.directory / "history.jsonl").write_text("")
         return execute(recording, **options)
 
     monkeypatch.setattr(lifecycle, "perform", record)
-    monkeypatch.setattr(run_page, "write_run", lambda folder: folder)
+    monkeypatch.setattr(run_page, "write_run", lambda directory: directory)
     code, out, _ = acked("run", "s.yaml")
-    folder = ran[0][1]
+    directory = ran[0][1]
     assert code == 130
     assert out.splitlines() == [
         "INCONCLUSIVE: the run was interrupted before it could be judged",
         "",
         "tail (mode async, seed 3)",
-        f"  not judged; `acked check {folder}` judges what was recorded",
-        f"kept in {folder}",
+        f"  not applicable; `acked check {directory}` judges what was recorded",
+        f"kept in {directory}",
     ]
 
 
@@ -353,18 +353,20 @@ def test_a_run_that_is_killed_says_where_its_record_is(
 
     monkeypatch.setattr(StubBackend, "enter", enter)
     code, out, err = acked("run", "s.yaml", "--json")
-    folder = (tmp_path / "runs" / "latest").resolve()
+    directory = (tmp_path / "runs" / "latest").resolve()
     assert (code, json.loads(out)["verdict"]) == (3, "error")
-    assert err == (f"acked: the run was killed (SIGKILL); `acked check {folder}` judges what was recorded\n")
+    assert err == (
+        f"acked: the run was killed (SIGKILL); `acked check {directory}` judges what was recorded\n"
+    )
 
 
 # acked check
 
 
-def test_check_distinguishes_a_damaged_run_from_any_other_folder(acked: Acked, tmp_path: Path) -> None:
+def test_check_distinguishes_a_damaged_run_from_any_other_directory(acked: Acked, tmp_path: Path) -> None:
     code, _, err = acked("check", ".")
     assert (code, err) == (
-        64, f"acked: {tmp_path}: not the folder of a run: there is no scenario.json in it\n"
+        64, f"acked: {tmp_path}: not the directory of a run: there is no scenario.json in it\n"
     )  # fmt: skip
     (tmp_path / "scenario.json").write_text("{")
     code, _, err = acked("check", ".")
@@ -375,31 +377,31 @@ def test_check_distinguishes_a_damaged_run_from_any_other_folder(acked: Acked, t
 # acked verify
 
 
-def test_a_verification_reports_every_cell(
+def test_a_verification_reports_every_test_case(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
     fault_scenarios = ("--scenario=none", "--scenario=primary-destroyed", "--scenario=none")
-    others = ("--fault=kill:all", "--scenario=textbook-tail")
+    others = ("--fault=kill:all", "--scenario=example-tail")
     code, out, err = acked(
         "verify", "--mode", "async", "--mode", "async", *fault_scenarios, *others, "--json"
     )
     assert code == 0
     result = json.loads(out)
     assert result["verdict"] == "passed"
-    assert [cell["name"] for cell in result["cells"]] == [
-        "async-none", "async-primary-destroyed", "async-kill-all", "textbook-tail",
+    assert [test_case["name"] for test_case in result["test_cases"]] == [
+        "async-none", "async-primary-destroyed", "async-kill-all", "example-tail",
     ]  # fmt: skip
     assert "[4/4] " in err
     assert "async × none: passed, 812 acknowledged, 0 lost, 0 failovers" in err
     assert "async: no failover counted; no node took over: see async-primary-destroyed" in err
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
-    folder = tmp_path / "runs" / "latest"
-    assert sorted(path.name for path in folder.iterdir()) == [
-        "acked-files.txt", "batch.json", "cells", "journal.jsonl", "junit.xml", "progress.json",
+    directory = tmp_path / "runs" / "latest"
+    assert sorted(path.name for path in directory.iterdir()) == [
+        "acked-files.txt", "batch.json", "test_cases", "journal.jsonl", "junit.xml", "progress.json",
         "report.html", "run.json", "summary.md"
     ]  # fmt: skip
-    assert json.loads((folder / "batch.json").read_text()) == result
+    assert json.loads((directory / "batch.json").read_text()) == result
 
 
 @pytest.mark.parametrize(
@@ -471,10 +473,12 @@ def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
         error=None,
         warnings=(),
         seconds=1.0,
-        folder=None,
+        directory=None,
     )
-    cell = CellResult(name=run.name, state=CellState.INCONCLUSIVE, headline="", runs=1, example=run)
-    table, shown = batch_text.all_cells(replace(batch.EMPTY, cells=(cell,))), {}
+    test_case = TestCaseResult(
+        name=run.name, state=TestCaseState.INCONCLUSIVE, headline="", runs=1, example=run
+    )
+    table, shown = batch_text.all_test_cases(replace(batch.EMPTY, test_cases=(test_case,))), {}
     for width in (80, 200):
         monkeypatch.setattr(Display, "width", width)
         batches._show_section(table, Display(stderr=False))
@@ -485,7 +489,7 @@ def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
     assert all(word in shown[200] for word in ("1000 permitted, 234 forbidden", "11.50 s", "800 ms"))
 
 
-def test_the_same_seed_gives_the_same_cells(
+def test_the_same_seed_gives_the_same_test_cases(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
@@ -502,8 +506,8 @@ def test_the_same_seed_gives_the_same_cells(
             "--seed",
             seed,
         )
-        cells = tmp_path / "runs" / "latest" / "cells"
-        written.append({path.name: path.read_text() for path in cells.glob("*.yaml")})
+        test_cases = tmp_path / "runs" / "latest" / "test_cases"
+        written.append({path.name: path.read_text() for path in test_cases.glob("*.yaml")})
     assert written[0] == written[1] != written[2]
 
 
@@ -514,15 +518,15 @@ def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.Mon
     assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
 
 
-def test_an_override_reaches_every_cell(
+def test_an_override_reaches_every_test_case(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     behave(monkeypatch, {})
-    args = ("--mode", "async", "--scenario", "none", "--scenario", "textbook-tail", "--set", "recovery_s=77")
+    args = ("--mode", "async", "--scenario", "none", "--scenario", "example-tail", "--set", "recovery_s=77")
     assert acked("verify", *args)[0] == 0
-    assert ["recovery_s: 77" in path.read_text() for path in tmp_path.glob("runs/latest/cells/*.yaml")] == [
-        True
-    ] * 2
+    assert [
+        "recovery_s: 77" in path.read_text() for path in tmp_path.glob("runs/latest/test_cases/*.yaml")
+    ] == [True] * 2
 
 
 def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -536,8 +540,8 @@ def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch:
 def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(folder: Path) -> Path:
-        raise FolderError("No space left on device")
+    def fail(directory: Path) -> Path:
+        raise DirectoryError("No space left on device")
 
     monkeypatch.setattr(batch_report, "write", fail)
     for behaviour, code in (("passed", 3), ("failed", 1)):
@@ -598,4 +602,4 @@ def test_a_known_bad_configuration_that_passes_gives_exit_code_1(
     behave(monkeypatch, {})
     monkeypatch.setattr(command_line, "main", functools.partial(command_line.main, command=known_bad.command))
     code, out, _ = acked("--backend=local", "--scenario=primary-destroyed", "--repeat=2", "--json")
-    assert (code, [cell["ticked"] for cell in json.loads(out)["cells"]]) == (1, [2])
+    assert (code, [test_case["ticked"] for test_case in json.loads(out)["test_cases"]]) == (1, [2])

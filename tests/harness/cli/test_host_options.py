@@ -51,10 +51,10 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ),
         (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends runs on hosts"),
         (["cluster", "clean"], "no hosts are named: use --nodes-file"),
-        (["cluster", "clean", "--backend", "local", "--node", "a"], "leave nothing on hosts"),
+        (["cluster", "clean", "--backend", "local", "--node", "a"], "leaves nothing on hosts"),
     ],
 )
-def test_invalid_host_options_are_refused_before_a_folder_is_created(
+def test_invalid_host_options_are_refused_before_a_directory_is_created(
     capsys: pytest.CaptureFixture[str], args: list[str], line: str
 ) -> None:
     assert line in usage_error(capsys, *args)
@@ -85,7 +85,7 @@ def test_a_password_that_is_asked_for_goes_to_the_environment_only(monkeypatch: 
     assert "hush" not in json.dumps(repr(options))
 
 
-def test_cells_get_the_same_hosts(tmp_path: Path) -> None:
+def test_test_cases_get_the_same_hosts(tmp_path: Path) -> None:
     Path("nodes.yaml").write_text("hosts: [a]\n")
     command = batch_options.click.command("x")(batch_options.with_host_options(lambda hosts: hosts))
     options = command.main(["--nodes-file", "nodes.yaml", "--accept-new-host-keys"], standalone_mode=False)

@@ -33,7 +33,7 @@ def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Pat
     (tmp_path / "s.yaml").write_text(
         "{name: s, mode: async, backend: sim, time_limit_s: 0.3, checkers: ['./quotes.py:Quotes']}"
     )
-    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--folder", "run"]
+    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--directory", "run"]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, check=False)
     out = done.stdout.decode()
     assert done.returncode == 1

@@ -19,9 +19,9 @@ runpy.run_module("harness", run_name="__main__")
 """
 
 
-def acked(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+def acked(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-c", WITHOUT_DRIVERS, *arguments]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 
 
 def requirements(message: str) -> list[str]:
@@ -29,7 +29,7 @@ def requirements(message: str) -> list[str]:
     return [each.partition(">=")[0] for each in arguments]
 
 
-def test_the_command_for_pip_runs_no_module_of_the_working_folder(tmp_path: Path) -> None:
+def test_the_command_for_pip_runs_no_module_of_the_working_directory(tmp_path: Path) -> None:
     (tmp_path / "pip.py").write_text("raise SystemExit(9)")
     subprocess.run([*shlex.split(installation.pip_command("redis")), "--help"], cwd=tmp_path, check=True)
 

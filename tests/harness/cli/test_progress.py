@@ -32,18 +32,18 @@ def end(
     shown.ended(planned("async-kill"), run, 0.0)
 
 
-def test_each_finished_run_prints_one_line_with_its_figures(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_finished_run_prints_one_line_with_its_statistics(capsys: pytest.CaptureFixture[str]) -> None:
     def line(*verdict: Verdict, **fields: Any) -> str:
         end(progress(12, runs=11), *verdict, **fields)
         return capsys.readouterr().out
 
-    figures = "passed, 812 acknowledged, 0 lost, 0 failovers"
-    assert line() == f"[12/12] async × kill (primary): {figures}, writes went on, 6.1 s\n"
+    statistics = "passed, 812 acknowledged, 0 lost, 0 failovers"
+    assert line() == f"[12/12] async × kill (primary): {statistics}, writes went on, 6.1 s\n"
     assert line(fault="none", variant="").startswith("[12/12] async × none: passed, ")
     assert "writes went on, the planned fault 'power-cut' did not happen, 6.1 s" in line(
         faults=FaultTally(skipped=("power-cut",))
     )
-    assert line(fault=None) == f"[12/12] async-kill: {figures}, 6.1 s\n"
+    assert line(fault=None) == f"[12/12] async-kill: {statistics}, 6.1 s\n"
     lost = line(Verdict.FAILED, lost=3, permitted=1, forbidden=2)
     assert "failed, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
     part = line(looked_for=500, lost=3, permitted=1, forbidden=0)
@@ -90,7 +90,7 @@ def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pyt
     with shown.show():
         end(shown, Verdict.ERROR, error=f"line {nasty}")
     with Display(stderr=False) as display:
-        display.table("title", ["column"], [[f"cell {nasty}"]])
+        display.table("title", ["column"], [[f"test case {nasty}"]])
         display.follow(lambda: LiveView(screen=[f"status {nasty}"]))
-    for place in ("line", "cell", "status"):
+    for place in ("line", "test case", "status"):
         assert f"{place} [bold]not markup[/bold] [/] {{x}}\\x1b[2J" in screen.getvalue()

@@ -28,22 +28,22 @@ WITHOUT_ADMIN = 'set -- setpriv --bounding-set=-sys_admin "$@"'
 
 
 def acked(
-    host: str, folder: Path, *args: str, program: str = "-m harness"
+    host: str, directory: Path, *args: str, program: str = "-m harness"
 ) -> subprocess.CompletedProcess[str]:
     """Call Acked in a private mount namespace, after the shell commands `host`. They may change `python`."""
     script = f'python={shlex.quote(sys.executable)}\n{host}\nexec "$@" "$python" {program} {shlex.join(args)}'
     argv = ["unshare", "--mount", "sh", "-ec", script]
-    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=180, check=False)
+    return subprocess.run(argv, cwd=directory, capture_output=True, text=True, timeout=180, check=False)
 
 
-def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str]:
-    done = acked(host, folder, "doctor", "--json")
+def failed_checks(host: str, directory: Path, *, can_verify: bool) -> dict[str, str]:
+    done = acked(host, directory, "doctor", "--json")
     assert (done.returncode, done.stderr) == (0 if can_verify else 2, ""), done
     return {check["what"]: check["detail"] for check in json.loads(done.stdout)["checks"] if not check["ok"]}
 
 
 @pytest.mark.parametrize(
-    ("what", "host", "remedy"),
+    ("what", "host", "fix"),
     [
         ("results", "mkdir -p ro; mount -t tmpfs -o ro ro ro; cd ro", "name another place with --results"),
         (
@@ -63,10 +63,10 @@ def failed_checks(host: str, folder: Path, *, can_verify: bool) -> dict[str, str
     ids=["read-only", "full", "installed below run", "hard limit", "two loop devices", "no namespaces"],
 )
 def test_verify_refuses_an_unfit_host_with_the_message_of_the_doctor(
-    what: str, host: str, remedy: str, tmp_path: Path
+    what: str, host: str, fix: str, tmp_path: Path
 ) -> None:
     detail = failed_checks(host, tmp_path, can_verify=False)[what]
-    assert remedy in detail
+    assert fix in detail
     done = acked(host, tmp_path, "verify")
     assert done.returncode in (3, 64), done
     assert (done.stdout, done.stderr) == ("", "".join(f"acked: {line}\n" for line in detail.splitlines()))
@@ -84,20 +84,18 @@ def test_power_cuts_and_partitions_work_on_a_host_with_odd_paths_and_limits(tmp_
 
 
 @pytest.mark.parametrize(
-    ("host", "remedy"),
+    ("host", "fix"),
     [(f"{OWN_DEV}rm /dev/loop-control", "load the module loop"), (WITHOUT_ADMIN, "--privileged")],
     ids=["no loop devices", "root without CAP_SYS_ADMIN"],
 )
-def test_machines_that_cannot_mount_disks_lack_only_power_cuts(
-    host: str, remedy: str, tmp_path: Path
-) -> None:
+def test_machines_that_cannot_mount_disks_lack_only_power_cuts(host: str, fix: str, tmp_path: Path) -> None:
     detail = failed_checks(host, tmp_path, can_verify=True)["power cuts"]
-    assert remedy in detail and "as root" not in detail
+    assert fix in detail and "as root" not in detail
 
 
-def make_verify(host: str, folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
+def make_verify(host: str, directory: Path, *args: str) -> subprocess.CompletedProcess[str]:
     script = shlex.quote(str(Path(__file__).parents[3] / ".ci/verify.py"))
-    return acked(host, folder, "--mode=sync", "--scenario=all-lose-power", *args, program=script)
+    return acked(host, directory, "--mode=sync", "--scenario=all-lose-power", *args, program=script)
 
 
 def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path: Path) -> None:
@@ -112,4 +110,7 @@ def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path
 def test_make_verify_leaves_out_what_root_cannot_do_here(tmp_path: Path) -> None:
     done = make_verify(WITHOUT_ADMIN, tmp_path, "--scenario=none", "--json")
     assert done.returncode == 0, done
-    assert sorted(cell["state"] for cell in json.loads(done.stdout)["cells"]) == ["passing", "skipped"]
+    assert sorted(test_case["state"] for test_case in json.loads(done.stdout)["test_cases"]) == [
+        "passing",
+        "skipped",
+    ]

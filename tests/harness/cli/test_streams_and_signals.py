@@ -69,7 +69,7 @@ def acked(
     verdict: str = "passed",
     number: int = 0,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command line on stand-ins for the plug-ins, in a process of its own."""
+    """Run a command line on stand-ins for the plugins, in a process of its own."""
     return subprocess.run(
         command(args, doing),
         stdout=stdout,
@@ -127,7 +127,7 @@ def test_a_closed_stdout_does_not_change_the_exit_code(
 
 
 def test_a_process_with_closed_stdout_does_not_print_into_its_result_files(tmp_path: Path) -> None:
-    done = acked(["run", "s.yaml", "--folder", "here"], doing="    os.close(1); os.close(2)\n")
+    done = acked(["run", "s.yaml", "--directory", "here"], doing="    os.close(1); os.close(2)\n")
     assert done.returncode == 0
     assert "PASSED: " not in "".join(path.read_text() for path in (tmp_path / "here").glob("*.json"))
 

@@ -72,14 +72,14 @@ class Output:
 
 
 @contextlib.contextmanager
-def acked(folder: Path, *args: str, terminal: bool = True) -> Iterator[Output]:
+def acked(directory: Path, *args: str, terminal: bool = True) -> Iterator[Output]:
     source, sink = pty.openpty() if terminal else os.pipe()
     if terminal:
         termios.tcsetwinsize(sink, (24, 80))
     env = {"PATH": os.environ["PATH"], "TERM": "xterm", "LANG": "C.UTF-8"}
     argv = [sys.executable, "-m", "harness", *args]
     with subprocess.Popen(
-        argv, cwd=folder, env=env, stdin=subprocess.DEVNULL, stdout=sink, stderr=sink
+        argv, cwd=directory, env=env, stdin=subprocess.DEVNULL, stdout=sink, stderr=sink
     ) as process:
         os.close(sink)
         try:
@@ -91,40 +91,40 @@ def acked(folder: Path, *args: str, terminal: bool = True) -> Iterator[Output]:
 
 @pytest.fixture(scope="module")
 def lost(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Output]:
-    folder = tmp_path_factory.mktemp("terminal")
-    (folder / "s.yaml").write_text(LOSING)
-    with acked(folder, "run", "s.yaml", "--results", "kept") as output:
+    directory = tmp_path_factory.mktemp("terminal")
+    (directory / "s.yaml").write_text(LOSING)
+    with acked(directory, "run", "s.yaml", "--results", "kept") as output:
         output.until()
-    return folder, output
+    return directory, output
 
 
 def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> None:
-    folder, output = lost
-    result = json.loads((folder / "kept/latest/results.json").read_text())
+    directory, output = lost
+    result = json.loads((directory / "kept/latest/results.json").read_text())
     _, ending = output.text.split("FAILED: ")
     words = " ".join(ending.split())
     assert output.process.returncode == 1
-    assert '"node":"n3","role":"primary"' in (folder / "kept/latest" / run_state.PROGRESS_FILE).read_text()
+    assert '"node":"n3","role":"primary"' in (directory / "kept/latest" / run_state.PROGRESS_FILE).read_text()
     assert words.startswith(f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost")
     assert words.count(result["causes"][0]["sentence"]) == 1
-    assert b"\x1b[2mnot judged" in output.raw
-    assert (folder / words.rpartition("page: ")[2]).is_file()
+    assert b"\x1b[2mnot applicable" in output.raw
+    assert (directory / words.rpartition("page: ")[2]).is_file()
 
 
 def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Output]) -> None:
-    folder, _ = lost
-    with acked(folder, "run", "s.yaml", "--json", terminal=False) as output:
+    directory, _ = lost
+    with acked(directory, "run", "s.yaml", "--json", terminal=False) as output:
         output.until()
-    watched, unwatched = (folder / run / "history.jsonl" for run in ("kept/latest", "runs/latest"))
+    watched, unwatched = (directory / run / "history.jsonl" for run in ("kept/latest", "runs/latest"))
     assert watched.read_bytes() == unwatched.read_bytes()
 
 
 def test_a_verification_counts_its_runs(lost: tuple[Path, Output]) -> None:
-    folder, _ = lost
-    with acked(folder, "verify", "s.yaml", "--backend", "sim") as output:
+    directory, _ = lost
+    with acked(directory, "verify", "s.yaml", "--backend", "sim") as output:
         output.until()
     assert "1 run done" in output.text
-    assert "Certainty" in output.text and "what failed, again: acked run" in output.text
+    assert "Confidence" in output.text and "what failed, again: acked run" in output.text
 
 
 @pytest.mark.needs("machines")
@@ -142,12 +142,12 @@ def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
     )
     last = {sample.node: sample.role for sample in Recording(tmp_path / "runs/latest").statuses}
     assert (last["n2"], len(last)) == (None, 3)
-    retention.remove(folder := (tmp_path / "runs/latest").resolve())
-    assert not folder.exists()
+    retention.remove(directory := (tmp_path / "runs/latest").resolve())
+    assert not directory.exists()
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-def test_text_from_a_plug_in_cannot_control_the_terminal(tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_text_from_a_plugin_cannot_control_the_terminal(tmp_path: Path, options: tuple[str, ...]) -> None:
     (tmp_path / "evil.py").write_text(r"""
 import warnings
 EVIL = "\x1b[2J\x9b\u202e\x07"

@@ -31,7 +31,7 @@ Acked = Callable[..., tuple[int, str, str]]
 
 @pytest.fixture
 def acked(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Acked:
-    """Run a command line in an empty folder; returns exit code, standard output and standard error."""
+    """Run a command line in an empty directory; returns exit code, standard output and standard error."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(signals, "give", lambda receiver: None)
 
@@ -63,7 +63,7 @@ def test_fuzz_exits_with_the_code_of_its_verdict(
     found, out, _ = acked("fuzz", "--seeds", "3", "--seed", "7", "--json")
     result = json.loads(out)
     assert (found, result["verdict"], result["verdicts"], result["first"]) == (code, verdict, {verdict: 3}, 7)
-    assert Path(result["folder"]) == Path("runs/latest").resolve()
+    assert Path(result["directory"]) == Path("runs/latest").resolve()
     assert json.loads(Path("runs/latest/batch.json").read_text()) == result
 
 
@@ -84,7 +84,7 @@ def test_a_resumed_search_may_take_more_seeds_but_no_other_fuzz_target(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     maker = answer(monkeypatch, {})
-    monkeypatch.setattr(run_directory, "in_progress", lambda folder: False)  # this process keeps the lock
+    monkeypatch.setattr(run_directory, "in_progress", lambda directory: False)  # this process keeps the lock
     for seeds in ("2", "2", "3"):
         code, out, _ = acked("fuzz", "--resume", "search", "--seeds", seeds, "--json")
         assert (code, json.loads(out)["runs"]) == (0, int(seeds))
@@ -189,8 +189,8 @@ def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Ack
         faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0
     )
     (tmp_path / "s.yaml").write_text(scenario_file.dump(scenario(2, fuzz_target)))
-    assert acked("run", "s.yaml", "--folder", "found")[0] == 1
-    code, out, _ = acked("run", "found", "--shrink", "--folder", "small", "--json")
+    assert acked("run", "s.yaml", "--directory", "found")[0] == 1
+    code, out, _ = acked("run", "found", "--shrink", "--directory", "small", "--json")
     finding = json.loads(out)["findings"][0]
     assert (code, finding["shortest"]["faults"], finding["shortest"]["complete"]) == (1, 0, True)
     assert finding["key"].startswith("copies/ack/")

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Mode, Promise
+from harness.api import Guarantee, Mode
 from harness.batch.counterexamples import REPEATS
 from harness.batch.suite import PlannedRun, RecordingPolicy
 from harness.fuzz.search import Fuzzing
@@ -40,11 +40,11 @@ def test_generated_scenarios_keep_the_overrides_of_the_user(system: str) -> None
         "settings.failover=automatic",
         "workload.clients=8",
         "time_limit_s=3",
-        f"promise={Promise.NO_LOSS}",
+        f"guarantee={Guarantee.NO_LOSS}",
     )
     for each in draw_scenarios(*sets, system=system):
         assert (each.settings["failover"], each.clients, each.time_limit_s) == ("automatic", 8, 3)
-        assert each.promise is Promise.NO_LOSS
+        assert each.guarantee is Guarantee.NO_LOSS
         assert each.faults and all(step.at_s < 3 and step.fault != "promote" for step in each.faults)
         assert scenario_file.parse(scenario_file.dump(each), "generated") == each
 

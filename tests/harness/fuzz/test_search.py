@@ -41,8 +41,8 @@ def rule(planned: PlannedRun) -> dict[str, Any]:
     return features
 
 
-def fuzz(folder: Path, maker: Attempts, seeds: int = 10, **options: Any) -> FuzzResult:
-    return run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=seeds), folder, maker, **options)
+def fuzz(directory: Path, maker: Attempts, seeds: int = 10, **options: Any) -> FuzzResult:
+    return run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=seeds), directory, maker, **options)
 
 
 def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> None:
@@ -75,20 +75,20 @@ def test_a_named_mode_without_a_seed_is_not_run(tmp_path: Path) -> None:
     suite = Fuzzing(FuzzTarget(modes=modes), first=1, limit=1, modes=modes)
     result = run_suite(suite, tmp_path, RuledRuns(lambda planned: {}))
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert sorted(cell.state for cell in result.cells) == ["not run", "passing"]
+    assert sorted(test_case.state for test_case in result.test_cases) == ["not run", "passing"]
 
 
 class LaterIsQuicker(RuledRuns):
-    async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
+    async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
         for _ in range(10 * (10 - planned.scenario.seed)):
             await asyncio.sleep(0)
-        return await super().make(planned, folder, left_s)
+        return await super().make(planned, directory, left_s)
 
 
 @pytest.mark.parametrize("jobs", [1, 10])
 def test_the_first_seed_of_each_finding_is_shrunk_whichever_ends_first(tmp_path: Path, jobs: int) -> None:
     result = fuzz(tmp_path, LaterIsQuicker(rule), jobs=jobs, shrink=math.inf)
-    assert [each.example.folder for each in result.findings] == ["cells/seed-3", "cells/seed-6"]
+    assert [each.example.directory for each in result.findings] == ["test_cases/seed-3", "test_cases/seed-6"]
     shrunk = [scenario_file.load(tmp_path / each.shortest.file) for each in result.findings]
     assert [(each.seed, each.faults) for each in shrunk] == [(3, ()), (6, ())]
     assert all(each.shortest.complete for each in result.findings)
@@ -151,7 +151,7 @@ def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path:
         faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0
     )
     whole = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, Attempts(Interrupts()))
-    assert whole.coverage and whole.findings[0].example.folder == "cells/seed-2"
+    assert whole.coverage and whole.findings[0].example.directory == "test_cases/seed-2"
     next(tmp_path.glob("*.jsonl")).write_bytes(b"")
     resumed = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, maker := RuledRuns())
     assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.FAILED, whole.coverage)

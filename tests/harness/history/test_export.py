@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.errors import FolderError, UsageError
+from harness.errors import DirectoryError, UsageError
 from harness.history.export import export
 from harness.history.history import History, Operation, Outcome
 
@@ -88,5 +88,5 @@ def test_an_export_that_cannot_be_written_raises_an_error(tmp_path, monkeypatch)
     table = History.of(OURS)
     with pytest.raises(UsageError, match="can't be written"):
         export(table, tmp_path / "no" / "h.edn", "edn")
-    with pytest.raises(FolderError, match="No space left"):
+    with pytest.raises(DirectoryError, match="No space left"):
         export(table, Path("/dev/full"), "edn")

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.errors import DamagedError, FolderError, HarnessError
+from harness.errors import DamagedError, DirectoryError, HarnessError
 from harness.history.history import (
     FAIL,
     INFO,
@@ -121,8 +121,8 @@ def example() -> list[Operation]:
 
 @given(histories())
 def test_a_recorded_history_round_trips_and_can_be_iterated_twice(operations: list[Operation]) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "history.jsonl"
         write(operations, path)
         history = read_recorded(path)
         assert list(history) == operations
@@ -189,8 +189,8 @@ def test_the_answering_node_replaces_the_one_asked(path: Path) -> None:
 
 @given(cut=st.integers(1, 60))
 def test_a_truncated_last_line_is_left_out_and_flagged(cut: int) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "history.jsonl"
         write(example(), path)
         whole = path.read_bytes()
         last = whole.rstrip(b"\n").rfind(b"\n") + 1
@@ -251,7 +251,7 @@ def test_a_full_disk_keeps_what_was_recorded(path: Path) -> None:
     disk = SmallDisk(room=2000, chunk=100)
     file = LineFile(path, disk)
     recorder = Recorder(file, ORIGIN)
-    with pytest.raises(FolderError, match="No space left"):
+    with pytest.raises(DirectoryError, match="No space left"):
         for number in range(1000):
             id_ = recorder.call(Invocation(f="append", args=("k", number)), process=0, call_ns=number)
             recorder.ok(id_, return_ns=number, reply=Reply())

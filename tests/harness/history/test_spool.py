@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from harness.history.recorder import MOST_PENDING, LineFile, Spool
 from tests.support.fakes.small_disk import SmallDisk, wait_for
 
@@ -46,11 +46,11 @@ def test_a_full_disk_stops_the_file_for_good_and_is_reported() -> None:
     file.append(b"y" * 12)
     file.drain()
     disk.room = 10_000
-    with pytest.raises(FolderError, match=r"history\.jsonl: No space left on device"):
+    with pytest.raises(DirectoryError, match=r"history\.jsonl: No space left on device"):
         file.append(b"z")
-    with pytest.raises(FolderError):
+    with pytest.raises(DirectoryError):
         file.check()
-    with pytest.raises(FolderError):
+    with pytest.raises(DirectoryError):
         file.close()
     assert disk.data == b"x" * 12 + b"\n" + b"y" * 7
     assert disk.closed
@@ -59,15 +59,15 @@ def test_a_full_disk_stops_the_file_for_good_and_is_reported() -> None:
 def test_closing_writes_and_closes_every_file_even_when_one_fails() -> None:
     full, fine = SmallDisk(room=1), SmallDisk(room=100)
     spool = Spool()
-    with pytest.raises(FolderError, match="full"), spool:
+    with pytest.raises(DirectoryError, match="full"), spool:
         spool.adopt(Path("full"), full).append(b"abc")
         spool.adopt(Path("fine"), fine).append(b"abc")
     assert (fine.data, fine.closed, full.closed) == (b"abc\n", True, True)
 
 
-def test_a_file_that_cannot_be_created_raises_a_folder_error(tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_created_raises_a_directory_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with Spool() as spool, pytest.raises(FolderError, match="file"):
+    with Spool() as spool, pytest.raises(DirectoryError, match="file"):
         spool.open(tmp_path / "file" / "lines")
 
 

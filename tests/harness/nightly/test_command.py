@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from harness.batch import batch_directory
 from harness.batch.simulation import SimulationRequest, simulate
 from harness.cli.command_line import main
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from harness.scenario import scenario_file
-from tests.support.nightly_records import day, night
+from tests.support.nightly_records import day, nightly_run
 
 pytestmark = pytest.mark.slow
 
@@ -62,19 +62,19 @@ def nightly(*options, code):
 
 
 def states(result):
-    return [cell["state"] for cell in result["cells"]]
+    return [test_case["state"] for test_case in result["test_cases"]]
 
 
 def links():
-    return set(re.findall(r'href="([^#"][^"]*)"', Path("nights/index.html").read_text()))
+    return set(re.findall(r'href="([^#"][^"]*)"', Path("nightly/index.html").read_text()))
 
 
 def shortest_of(result):
     (finding,) = result["findings"]
-    return scenario_file.load(Path(result["folder"], finding["shortest"]["file"]))
+    return scenario_file.load(Path(result["directory"], finding["shortest"]["file"]))
 
 
-def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
+def test_a_killed_nightly_run_resumes_and_the_next_nightly_run_finds_a_planted_bug():
     plan(["reference", "hanging.py:Hanging"])
     with subprocess.Popen(NIGHTLY) as first:
         try:
@@ -84,56 +84,62 @@ def test_a_killed_night_resumes_and_the_next_night_finds_a_planted_bug():
             assert "already running" in nightly(code=2)["error"]
         finally:
             first.kill()
-    (finished,) = batch_directory.read(Path("nights/latest")).runs
-    assert "INCONCLUSIVE" in Path("nights/index.html").read_text()
+    (finished,) = batch_directory.read(Path("nightly/latest")).runs
+    assert "INCONCLUSIVE" in Path("nightly/index.html").read_text()
     Path("hang").unlink()
     good = nightly(code=0)
     assert (good["runs"], states(good)) == (2, ["passing", "passing"])
     assert "resumed 1 time" in good["about"]
-    assert batch_directory.read(Path("nights/latest")).runs[0] == finished
+    assert batch_directory.read(Path("nightly/latest")).runs[0] == finished
 
     planted = {"settings": {"bug": "ack-before-replica-flush"}}
     plan(planted, keep={"passed": "0s"})
     bad = nightly(code=1)
-    assert bad["previous"] == good["night"]
-    assert {each["kind"] for each in bad["changes"]} == {"new finding", "version", "worse", "cell removed"}
-    assert list(Path("nights", good["night"], "cells").iterdir()) == []
-    assert Path("nights/latest", bad["cells"][0]["example"]["folder"], "report.html").exists()
+    assert bad["previous"] == good["nightly_run"]
+    assert {each["kind"] for each in bad["changes"]} == {
+        "new finding",
+        "version",
+        "worse",
+        "test case removed",
+    }
+    assert list(Path("nightly", good["nightly_run"], "test_cases").iterdir()) == []
+    assert Path("nightly/latest", bad["test_cases"][0]["example"]["directory"], "report.html").exists()
     (finding,) = bad["findings"]
     shortest = shortest_of(bad)
-    assert len(shortest.workload_options["calls"]) < bad["cells"][0]["example"]["acknowledged"] / 2
+    assert len(shortest.workload_options["calls"]) < bad["test_cases"][0]["example"]["acknowledged"] / 2
     again = simulate(SimulationRequest(scenario=shortest, limit_s=600)).summary
     assert finding["key"] in [cause.key for cause in again.causes]
-    page = Path("nights/latest/report.html").read_text()
-    assert f'href="{bad["cells"][0]["example"]["folder"]}/report.html' in page
+    page = Path("nightly/latest/report.html").read_text()
+    assert f'href="{bad["test_cases"][0]["example"]["directory"]}/report.html' in page
     assert (
-        main(["run", *map(str, Path("nights/latest", bad["failed_scenarios_directory"]).glob("*.yaml"))]) == 1
+        main(["run", *map(str, Path("nightly/latest", bad["failed_scenarios_directory"]).glob("*.yaml"))])
+        == 1
     )
 
     Path("known.yaml").write_text(f"known: [{{finding: {finding['key']}, issue: 1, reason: planted}}]")
     plan(planted, known="known.yaml")
-    assert states(nightly("--night", bad["night"], code=0)) == ["known"]
-    assert not Path("nights/latest/failed").exists()
+    assert states(nightly("--name", bad["nightly_run"], code=0)) == ["known"]
+    assert not Path("nightly/latest/failed").exists()
 
 
 def test_a_hanging_run_is_an_error_of_its_test_case():
     plan(["hanging.py:Hanging", "reference"], run_limit="5s")
     result = nightly(code=3)
     assert states(result) == ["error", "passing"]
-    assert "had not ended after 5 s" in result["cells"][0]["example"]["error"]
+    assert "had not ended after 5 s" in result["test_cases"][0]["example"]["error"]
 
 
-def test_the_budget_ends_the_night_without_a_pass():
+def test_the_budget_ends_the_nightly_run_without_a_pass():
     plan(["hanging.py:Hanging", "reference"], run_limit="4s")
     assert states(nightly("--budget", "3s", code=2)) == ["not run", "not run"]
-    assert list(Path("nights/latest").glob("cells/*")) == []
+    assert list(Path("nightly/latest").glob("test_cases/*")) == []
 
 
-def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
+def test_a_test_case_that_can_never_fit_is_named_and_strange_nightly_runs_do_no_harm():
     for name, on in (("\udcff", -9_000), ("future", 90_000)):
-        (home := Path("nights", name, "cells/a-s1")).mkdir(parents=True)
+        (home := Path("nightly", name, "test_cases/a-s1")).mkdir(parents=True)
         os.mkfifo(home / "run.json")
-        batch_directory.save_record(home.parents[1], night(name, started=day(on)).record)
+        batch_directory.save_record(home.parents[1], nightly_run(name, started=day(on)).record)
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
     assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
@@ -142,29 +148,29 @@ def test_a_cell_that_can_never_fit_is_named_and_strange_nights_do_no_harm():
 
 def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     plan({"settings": {"bug": "ack-before-replica-flush"}}, shrink=0)
-    folder = Path("nights", nightly(code=1)["night"])
-    (history,), record = folder.glob("cells/*/history.jsonl"), batch_directory.read(folder).record
+    directory = Path("nightly", nightly(code=1)["nightly_run"])
+    (history,), record = directory.glob("test_cases/*/history.jsonl"), batch_directory.read(directory).record
     written = history.stat().st_mtime_ns
-    (folder / "journal.jsonl").unlink()  # the night died before it could note the run
-    batch_directory.save_record(folder, replace(record, finished=False, runs=0))
+    (directory / "journal.jsonl").unlink()  # the nightly run died before it could note the run
+    batch_directory.save_record(directory, replace(record, finished=False, runs=0))
     assert nightly(code=1)["runs"] == 1
     assert history.stat().st_mtime_ns == written
 
     def full(*_):
-        raise FolderError("No space left on device")
+        raise DirectoryError("No space left on device")
 
     monkeypatch.setattr(batch_directory, "save_record", full)
     plan("reference", keep={"size": "0M"})
     assert main(["nightly", "plan.yaml"]) == 3
     assert not history.exists()
-    assert {path.resolve() for path in Path("nights").glob("[!.]*/")} == {folder.resolve()}
-    assert links() == {f"{folder.name}/report.html"}
+    assert {path.resolve() for path in Path("nightly").glob("[!.]*/")} == {directory.resolve()}
+    assert links() == {f"{directory.name}/report.html"}
 
 
 @pytest.mark.needs("machines", "redis-server")
 def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
     Path("s.yaml").write_text(
-        "{name: s, mode: async, nodes: 1, promise: no acknowledged write is lost, workload: {rate: 20},"
+        "{name: s, mode: async, nodes: 1, guarantee: no acknowledged write is lost, workload: {rate: 20},"
         " time_limit_s: 7, faults: [{kill: {}, target: primary, at_s: 1, for_s: 0.2}]}"
     )
     plan({"system": "redis", "settings": {"parameters": {"appendonly": "no"}}})
@@ -173,15 +179,15 @@ def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
     assert shortest.time_limit_s in (2, 5)
 
 
-def test_a_plan_does_not_prune_the_nights_of_another_plan():
+def test_a_plan_does_not_prune_the_nightly_runs_of_another_plan():
     plan("reference")
-    nightly("--night", "kept", code=0)
-    plan("reference", name="other", keep={"passed": "0s", "nights": "0s"})
+    nightly("--name", "kept", code=0)
+    plan("reference", name="other", keep={"passed": "0s", "nightly": "0s"})
     nightly(code=0)
-    assert list(Path("nights/kept").rglob("report.html"))
+    assert list(Path("nightly/kept").rglob("report.html"))
 
 
-def test_a_night_in_which_nothing_passed_never_passes():
+def test_a_nightly_run_in_which_nothing_passed_never_passes():
     plan("hanging.py:Hanging", run_limit="1s")
     nightly("--fail-on", "failed", code=3)
 
@@ -190,28 +196,28 @@ def test_a_night_in_which_nothing_passed_never_passes():
     "line",
     [
         "nightly plan.yaml",
-        "nightly plan.yaml --night old",
-        "nightly plan.yaml --resume nights/old",
-        "verify --backend sim --mode async --resume nights/old",
-        "check nights/old",
+        "nightly plan.yaml --name old",
+        "nightly plan.yaml --resume nightly/old",
+        "verify --backend sim --mode async --resume nightly/old",
+        "check nightly/old",
     ],
 )
 def test_a_batch_of_release_0_3_is_refused_and_left_unchanged(line, capsys):
-    plan("reference", keep={"passed": "0s", "nights": "0s"})
-    old = Path("nights/old/shard-2-of-3.json")
+    plan("reference", keep={"passed": "0s", "nightly": "0s"})
+    old = Path("nightly/old/shard-2-of-3.json")
     old.parent.mkdir(parents=True)
     old.write_text("{}")
     assert main(line.split()) == 64
     assert "Acked 0.3 recorded this batch" in capsys.readouterr().err
-    assert sorted(Path("nights").rglob("*")) == [old.parent, old]
+    assert sorted(Path("nightly").rglob("*")) == [old.parent, old]
 
 
-def test_a_night_with_a_damaged_journal_line_never_passes():
+def test_a_nightly_run_with_a_damaged_journal_line_never_passes():
     plan("reference", seeds={"fixed": [1, 2], "new": 0})
-    nightly("--night", "7", code=0)
-    journal = Path("nights/7/journal.jsonl")
+    nightly("--name", "7", code=0)
+    journal = Path("nightly/7/journal.jsonl")
     journal.write_bytes(b"#" + journal.read_bytes())
-    nightly("--night", "7", "--fail-on", "failed", code=2)
+    nightly("--name", "7", "--fail-on", "failed", code=2)
 
 
 def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes():
@@ -238,7 +244,7 @@ def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes(
     bad = nightly(code=1)
     assert bad["lost"] > 0 and bad["changes"][0]["kind"] == "first loss"
     Path("known.yaml").write_text(f"known: [{{{entry}, loses: true}}]")
-    nightly("--night", bad["night"], code=0)
+    nightly("--name", bad["nightly_run"], code=0)
 
 
 def search(entry, **seeds):
@@ -249,29 +255,31 @@ def search(entry, **seeds):
 
 def test_a_generated_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
     search({"generated": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
-    first, second = (nightly("--night", name, code=1) for name in "12")
-    (failed,), (repeated, new) = (batch_directory.read(Path("nights", name)).runs for name in "12")
+    first, second = (nightly("--name", name, code=1) for name in "12")
+    (failed,), (repeated, new) = (batch_directory.read(Path("nightly", name)).runs for name in "12")
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed
     generated = [
-        scenario_file.load(Path("nights", night, "cells", f"{each.summary.name}.yaml")).faults
-        for night, each in (("1", failed), ("2", repeated), ("2", new))
+        scenario_file.load(Path("nightly", nightly_run, "test_cases", f"{each.summary.name}.yaml")).faults
+        for nightly_run, each in (("1", failed), ("2", repeated), ("2", new))
     ]
     assert generated[0] == generated[1] != generated[2]
     assert second["findings"][0]["since"] == "1"
     for result in (first, second):
-        assert Path(result["folder"], result["findings"][0]["example"]["folder"], "report.html").exists()
-        assert any(Path(result["folder"], result["failed_scenarios_directory"]).iterdir())
+        assert Path(
+            result["directory"], result["findings"][0]["example"]["directory"], "report.html"
+        ).exists()
+        assert any(Path(result["directory"], result["failed_scenarios_directory"]).iterdir())
 
 
-def test_a_planted_bug_that_is_found_passes_and_ends_its_cell():
+def test_a_planted_bug_that_is_found_passes_and_ends_its_test_case():
     search({"bugs": "ack-before-local-flush"}, fixed=[], new=50)
-    result = nightly("--night", "1", code=0)
+    result = nightly("--name", "1", code=0)
     assert (states(result), result["findings"], result["failed_scenarios_directory"]) == (
         ["passing"],
         [],
         None,
     )
-    assert result["cells"][0]["headline"].startswith("found as intended") and result["runs"] < 50
+    assert result["test_cases"][0]["headline"].startswith("found as intended") and result["runs"] < 50
 
 
 def test_the_options_replace_what_the_plan_says():
@@ -279,42 +287,42 @@ def test_the_options_replace_what_the_plan_says():
     Path("plan.yaml").write_text(json.dumps({"budget": "1h", "seeds": {"new": 0}, "matrix": matrix}))
     options = ["--system", "reference", "--backend", "sim", "--set", "mode=async", "--max-size", "0M"]
     assert main(["nightly", "plan.yaml", *options, "--resume", "mine/7"]) == 64 and not Path("mine").exists()
-    result = nightly(*options, "--results", "mine", "--night", "7", code=0)
+    result = nightly(*options, "--results", "mine", "--name", "7", code=0)
     options += ["--resume", "mine/7"]
-    assert [cell["name"] for cell in result["cells"]] == ["s.reference.async.sim"]
-    assert Path("mine/7/report.html").exists() and not any(Path("mine/7/cells").iterdir())
+    assert [test_case["name"] for test_case in result["test_cases"]] == ["s.reference.async.sim"]
+    assert Path("mine/7/report.html").exists() and not any(Path("mine/7/test_cases").iterdir())
     (first,) = batch_directory.read(Path("mine/7")).runs
     nightly(*options, code=0)
     assert batch_directory.read(Path("mine/7")).runs == (first,)
-    for other in (("--set", "mode=sync"), ("--night", "8")):
+    for other in (("--set", "mode=sync"), ("--name", "8")):
         assert main(["nightly", "plan.yaml", *options, *other]) == 64
 
 
-def test_a_night_of_an_earlier_version_is_compared_and_shown():
-    shutil.copytree(Path(__file__).with_name("old_nightly_run"), "nights/old")
+def test_a_nightly_run_of_an_earlier_version_is_compared_and_shown():
+    shutil.copytree(Path(__file__).with_name("old_nightly_run"), "nightly/old")
     plan("reference")
-    result = nightly("--night", "new", code=0)
-    assert [each.summary.seed for each in batch_directory.read(Path("nights/new")).runs] == [2, 1]
+    result = nightly("--name", "new", code=0)
+    assert [each.summary.seed for each in batch_directory.read(Path("nightly/new")).runs] == [2, 1]
     assert {"finding gone", "better"} <= {each["kind"] for each in result["changes"]}
-    assert 'title="failed: ' in Path("nights/index.html").read_text()
+    assert 'title="failed: ' in Path("nightly/index.html").read_text()
 
 
 def test_the_history_page_has_no_link_to_a_deleted_run():
     plan("reference")
-    (cell,) = nightly("--night", "1", code=0)["cells"]
-    run = f"{cell['example']['folder']}/report.html"
+    (test_case,) = nightly("--name", "1", code=0)["test_cases"]
+    run = f"{test_case['example']['directory']}/report.html"
     assert links() == {"1/report.html", f"1/{run}"}
     plan("reference", keep={"passed": "0s"})
-    nightly("--night", "2", code=0)
+    nightly("--name", "2", code=0)
     assert links() == {"1/report.html", "2/report.html"}
-    plan("reference", keep={"nights": "0s"})
-    nightly("--night", "3", code=0)
+    plan("reference", keep={"nightly": "0s"})
+    nightly("--name", "3", code=0)
     assert links() == {"3/report.html", f"3/{run}"}
 
 
 def test_the_history_page_is_written_after_an_interrupt():
     plan(["reference", "hanging.py:Hanging"])
-    with subprocess.Popen([*NIGHTLY, "--night", "1"]) as process:
+    with subprocess.Popen([*NIGHTLY, "--name", "1"]) as process:
         try:
             while not Path("hangs").exists():
                 assert process.poll() is None
@@ -324,13 +332,13 @@ def test_the_history_page_is_written_after_an_interrupt():
             assert process.wait(600) == 130
         finally:
             process.kill()
-    assert "1/cells/s.reference.semi_sync.sim-s1/report.html" in links()
+    assert "1/test_cases/s.reference.semi_sync.sim-s1/report.html" in links()
 
 
 def test_a_foreign_index_page_stops_the_command_before_it_runs_anything(capsys):
     plan("reference")
-    Path("nights").mkdir()
-    Path("nights/index.html").write_text("mine")
+    Path("nightly").mkdir()
+    Path("nightly/index.html").write_text("mine")
     assert main(["nightly", "plan.yaml"]) == 64
     assert "Acked did not write this file" in capsys.readouterr().err
-    assert {path.name: path.read_text() for path in Path("nights").glob("[!.]*")} == {"index.html": "mine"}
+    assert {path.name: path.read_text() for path in Path("nightly").glob("[!.]*")} == {"index.html": "mine"}

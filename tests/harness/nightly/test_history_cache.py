@@ -1,4 +1,4 @@
-"""A night learns the same from the cache as from the journals of all earlier nights."""
+"""A nightly run learns the same from the cache as from the journals of all earlier nightly runs."""
 
 import shutil
 import subprocess
@@ -9,21 +9,21 @@ from msgspec.structs import replace
 from harness.batch import batch_directory
 from harness.nightly import directories, history_cache
 from harness.nightly.history import history_of, new_seeds
-from harness.nightly.plan import NightPlan
+from harness.nightly.plan import NightlyPlan
 from tests.support.nightly_records import day, past, run, save
 
-PLAN = NightPlan(name="plan", budget_s=60, cells=())
+PLAN = NightlyPlan(name="plan", budget_s=60, test_cases=())
 
 
 @pytest.fixture
 def root(tmp_path):
-    """Four nights, of which the last has filled the cache."""
-    root = tmp_path / "nights"
+    """Four nightly runs, of which the last has filled the cache."""
+    root = tmp_path / "nightly"
     save(root, 0, run("a", "old", seed=7, lost=3), run("b", "gone", seed=8))
     save(root, 1, run("a", "new", seed=9), run("b"))
     save(root, 2, run("a", "new", seed=9), run("b", seed=8))
     save(root, 3, run("a"), run("b"))
-    history_cache.recall_and_prune(directories.nights_in(root), PLAN, day(3))
+    history_cache.recall_and_prune(directories.nightly_runs_in(root), PLAN, day(3))
     return root
 
 
@@ -54,7 +54,7 @@ def change_the_cache(root):
     (root / history_cache.FILE).write_bytes(data)
 
 
-def put_a_folder_there(root):
+def put_a_directory_there(root):
     (root / history_cache.FILE).unlink()
     (root / history_cache.FILE).mkdir()
 
@@ -68,18 +68,22 @@ def put_a_folder_there(root):
         (remove_a_later_one, PLAN, "34"),
         (cut_a_journal, PLAN, "034"),
         (change_the_cache, PLAN, "01234"),
-        (put_a_folder_there, PLAN, "01234"),
+        (put_a_directory_there, PLAN, "01234"),
         (unchanged, replace(PLAN, budget_s=5), "34"),
         (unchanged, replace(PLAN, name="other"), "01234"),
     ],
 )
-def test_a_night_reads_only_what_has_changed_and_misses_nothing(root, monkeypatch, change, plan, journals):
+def test_a_nightly_run_reads_only_what_has_changed_and_misses_nothing(
+    root, monkeypatch, change, plan, journals
+):
     change(root)
-    save(root, 4, cells="ab")
-    nights, read, seen = directories.nights_in(root), batch_directory.read, []
-    monkeypatch.setattr(batch_directory, "read", lambda folder: seen.append(folder.name[1]) or read(folder))
-    earlier, _ = history_cache.recall_and_prune(nights, plan, day(4))
-    assert earlier == past(*map(read, nights[:-1]))
+    save(root, 4, test_cases="ab")
+    nightly_runs, read, seen = directories.nightly_runs_in(root), batch_directory.read, []
+    monkeypatch.setattr(
+        batch_directory, "read", lambda directory: seen.append(directory.name[1]) or read(directory)
+    )
+    earlier, _ = history_cache.recall_and_prune(nightly_runs, plan, day(4))
+    assert earlier == past(*map(read, nightly_runs[:-1]))
     assert "".join(seen) == journals
 
 

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from harness.batch.known_findings import KnownFinding
 from harness.errors import UsageError
 from harness.nightly import directories, history_cache, history_page
-from harness.nightly.plan import NightPlan
+from harness.nightly.plan import NightlyPlan
 from harness.verdict import Verdict
 from tests.support.nightly_records import day, run, save
 
-PLAN = NightPlan(name="plan", budget_s=60, cells=())
+PLAN = NightlyPlan(name="plan", budget_s=60, test_cases=())
 KNOWN = (KnownFinding(finding="old", issue="DB-7", reason="It is by design."),)
 RUNS = {
     ".": [run("a")],
@@ -21,7 +21,7 @@ RUNS = {
     "Y": [run("a", "other")],
     "k": [run("a", "old")],
     "S": [run("a"), run("a", "lost", seed=9)],
-    "?": [run("a", doubt=True)],
+    "?": [run("a", inconclusive_finding=True)],
     "!": [run("a", verdict=Verdict.ERROR, error="no start")],
     "~": [replace(run("a"), summary=replace(run("a").summary, flaky=True))],
     "_": [],
@@ -29,10 +29,15 @@ RUNS = {
 }
 
 
-def save_nights(root, letters):
+def save_nightly_runs(root, letters):
     for number, letter in enumerate(letters):
         save(
-            root, number, *RUNS[letter], cells="b" if letter == "b" else "a", known=KNOWN, commit=f"c{number}"
+            root,
+            number,
+            *RUNS[letter],
+            test_cases="b" if letter == "b" else "a",
+            known=KNOWN,
+            commit=f"c{number}",
         )
 
 
@@ -77,22 +82,22 @@ def links(page):
     ],
 )
 def test_a_failing_test_case_shows_its_last_good_and_first_bad_commit(tmp_path, letters, expected):
-    save_nights(tmp_path, letters)
+    save_nightly_runs(tmp_path, letters)
     page = page_of(tmp_path)
     assert commits(page) == expected
-    history_cache.recall_and_prune(directories.nights_in(tmp_path), PLAN, day(9))
+    history_cache.recall_and_prune(directories.nightly_runs_in(tmp_path), PLAN, day(9))
     assert page_of(tmp_path) == page, "the cache must give the same page"
 
 
 def test_a_finding_that_stops_being_known_keeps_its_first_bad_commit(tmp_path):
-    save_nights(tmp_path, ".kk")
+    save_nightly_runs(tmp_path, ".kk")
     save(tmp_path, 3, run("a", "old"))
     assert commits(page_of(tmp_path)) == ["c0", "c1"]
 
 
 @pytest.mark.parametrize(("letters", "warns"), [(".X", False), (".S", True)])
 def test_the_page_warns_if_the_good_run_did_not_use_the_failing_seed(tmp_path, letters, warns):
-    save_nights(tmp_path, letters)
+    save_nightly_runs(tmp_path, letters)
     assert ("the bug may be older" in page_of(tmp_path)) is warns
 
 
@@ -103,7 +108,7 @@ def test_without_commits_the_page_shows_versions(tmp_path):
 
 
 def test_results_come_newest_first_and_only_a_violation_is_red(tmp_path):
-    save_nights(tmp_path, "X.~k?!_")
+    save_nightly_runs(tmp_path, "X.~k?!_")
     page = page_of(tmp_path)
     expected = ["not run", "error", "inconclusive", "known finding", "passed on retry", "passed", "failed"]
     assert results(page) == expected
@@ -112,7 +117,7 @@ def test_results_come_newest_first_and_only_a_violation_is_red(tmp_path):
 
 def test_waiting_and_removed_test_cases_are_shown_as_such(tmp_path):
     save(tmp_path, 0, run("gone"))
-    save(tmp_path, 1, run("a"), cells="ab", rotation=1)
+    save(tmp_path, 1, run("a"), test_cases="ab", rotation=1)
     page = page_of(tmp_path)
     assert results(page) == ["passed", "waiting for its turn", "passed"]
     assert "gone<small>It is no longer in the plan." in page
@@ -125,7 +130,7 @@ def test_a_planted_bug_that_was_found_is_not_a_failure(tmp_path):
 
 
 def test_a_damaged_run_is_named_and_a_copy_of_latest_is_ignored(tmp_path):
-    save_nights(tmp_path, "X.")
+    save_nightly_runs(tmp_path, "X.")
     shutil.copytree(tmp_path / "n1", tmp_path / "latest")
     (tmp_path / "n0/progress.json").write_text("{")
     page = page_of(tmp_path)
@@ -134,29 +139,33 @@ def test_a_damaged_run_is_named_and_a_copy_of_latest_is_ignored(tmp_path):
 
 
 def test_a_result_links_to_an_existing_report_of_a_run_with_that_result(tmp_path):
-    runs = [run("a", *["lost"] * (seed > 1), seed=seed, folder=f"cells/a-s{seed}") for seed in (1, 2, 3)]
-    night = save(tmp_path, 0, *runs).rename(tmp_path / "a #b?")
+    runs = [
+        run("a", *["lost"] * (seed > 1), seed=seed, directory=f"test_cases/a-s{seed}") for seed in (1, 2, 3)
+    ]
+    nightly_run = save(tmp_path, 0, *runs).rename(tmp_path / "a #b?")
     assert links(page_of(tmp_path)) == set()
-    for place in ("", "cells/a-s1", "cells/a-s3"):
-        (night / place).mkdir(parents=True, exist_ok=True)
-        (night / place / "report.html").touch()
-    assert links(page_of(tmp_path)) == {"a%20%23b%3F/report.html", "a%20%23b%3F/cells/a-s3/report.html"}
+    for place in ("", "test_cases/a-s1", "test_cases/a-s3"):
+        (nightly_run / place).mkdir(parents=True, exist_ok=True)
+        (nightly_run / place / "report.html").touch()
+    assert links(page_of(tmp_path)) == {"a%20%23b%3F/report.html", "a%20%23b%3F/test_cases/a-s3/report.html"}
     assert links(page_of(tmp_path, link_runs=False)) == {"a%20%23b%3F/report.html"}
 
 
-@pytest.mark.parametrize("place", ["{outside}", "../../outside", "cells/link", "cells/..", "x" * 300])
+@pytest.mark.parametrize(
+    "place", ["{outside}", "../../outside", "test_cases/link", "test_cases/..", "x" * 300]
+)
 def test_a_record_cannot_make_a_link_that_leaves_its_directory(tmp_path, place):
     (outside := tmp_path / "outside").mkdir()
     (outside / "report.html").touch()
-    pointing = replace(run("a"), summary=replace(run("a").summary, folder=place.format(outside=outside)))
-    night = save(tmp_path / "nights", 0, pointing)
-    (night / "cells").mkdir()
-    (night / "cells/link").symlink_to(outside)
-    assert links(page_of(tmp_path / "nights")) == set()
+    pointing = replace(run("a"), summary=replace(run("a").summary, directory=place.format(outside=outside)))
+    nightly_run = save(tmp_path / "nightly", 0, pointing)
+    (nightly_run / "test_cases").mkdir()
+    (nightly_run / "test_cases/link").symlink_to(outside)
+    assert links(page_of(tmp_path / "nightly")) == set()
 
 
 def test_a_foreign_index_page_is_never_replaced(tmp_path):
-    save_nights(tmp_path, ".")
+    save_nightly_runs(tmp_path, ".")
     ours, index = page_of(tmp_path), tmp_path / "index.html"
     index.symlink_to(index.rename(tmp_path / "saved.html"))
     with pytest.raises(UsageError, match="Acked did not write"):

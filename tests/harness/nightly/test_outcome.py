@@ -8,9 +8,9 @@ from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.batch.known_findings import KnownFinding
 from harness.nightly.outcome import conclude
 from harness.verdict import Verdict
-from tests.support.nightly_records import night, past, run, write_reports
+from tests.support.nightly_records import nightly_run, past, run, write_reports
 
-KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", cells=("a",)),)
+KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", test_cases=("a",)),)
 
 
 @pytest.mark.parametrize(
@@ -21,13 +21,13 @@ KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", ce
         (run("a", "lost/asynchronous"), "failed", "failure", "lost/asynchronous"),
         (run("b", "lost/async"), "failed", "failure", "lost/async"),
         (run("a", "lost/async", "stale"), "failed", "failure", "of stale"),
-        (run("a", "lost/async", doubt=True), "inconclusive", "failure", "of doubt"),
+        (run("a", "lost/async", inconclusive_finding=True), "inconclusive", "failure", "of doubt"),
         (run("a", "lost/async", error="n2 crashed"), "error", "error", "2 crashed"),
         (run("a", verdict=Verdict.FAILED), "failed", "failure", "cause was recorded"),
     ],
 )
 def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, message):
-    result = conclude(night("1", one, known=KNOWN), past())
+    result = conclude(nightly_run("1", one, known=KNOWN), past())
     write_reports(tmp_path, result)
     assert result.verdict == verdict
     assert message in ET.parse(tmp_path / "junit.xml").find(f".//{tag}").get("message")
@@ -39,13 +39,13 @@ def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, messag
         ([run("a", seed=7)], "no longer occurs"),
         ([run("a", seed=7), run("a", "lost/async", seed=8)], "still occurs"),
         ([run("a", seed=1)], "was not tested"),
-        ([run("a", seed=7, doubt=True)], "was not tested"),
+        ([run("a", seed=7, inconclusive_finding=True)], "was not tested"),
         ([], "was not tested"),
     ],
 )
 def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
-    before = past(night("1", run("a", "lost/async", seed=7), known=KNOWN))
-    result = conclude(night("2", *runs, cells="a", known=KNOWN), before)
+    before = past(nightly_run("1", run("a", "lost/async", seed=7), known=KNOWN))
+    result = conclude(nightly_run("2", *runs, test_cases="a", known=KNOWN), before)
     assert result.known[0].state == state
     assert any(each.kind == "finding gone" for each in result.changes) == (state == "no longer occurs")
 
@@ -53,12 +53,12 @@ def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
 @pytest.mark.parametrize(
     ("tonight", "words"),
     [
-        (night("1", run("a"), cells="ab", allow_skipped=True), "b: not run"),
-        (night("1", run("a"), finished=False), "the night has not finished"),
-        (replace(night("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
+        (nightly_run("1", run("a"), test_cases="ab", allow_skipped=True), "b: not run"),
+        (nightly_run("1", run("a"), finished=False), "the nightly run has not finished"),
+        (replace(nightly_run("1", run("a")), damaged=("line 3 is damaged",)), "line 3 is damaged"),
     ],
 )
-def test_an_incomplete_night_is_inconclusive_and_names_what_is_missing(tmp_path, tonight, words):
+def test_an_incomplete_nightly_run_is_inconclusive_and_names_what_is_missing(tmp_path, tonight, words):
     result = conclude(tonight, past())
     write_reports(tmp_path, result)
     assert result.verdict == "inconclusive"
@@ -66,22 +66,22 @@ def test_an_incomplete_night_is_inconclusive_and_names_what_is_missing(tmp_path,
     assert ET.parse(tmp_path / "junit.xml").getroot().get("failures") == "1"
 
 
-def test_skipped_cells_pass_only_if_allowed_and_not_alone():
+def test_skipped_test_cases_pass_only_if_allowed_and_not_alone():
     skipped = run("b", skipped="no root", verdict=Verdict.INCONCLUSIVE)
-    assert conclude(night("1", run("a"), skipped), past()).verdict == "inconclusive"
-    assert conclude(night("1", run("a"), skipped, allow_skipped=True), past()).verdict == "passed"
-    assert conclude(night("1", skipped, allow_skipped=True), past()).verdict == "inconclusive"
+    assert conclude(nightly_run("1", run("a"), skipped), past()).verdict == "inconclusive"
+    assert conclude(nightly_run("1", run("a"), skipped, allow_skipped=True), past()).verdict == "passed"
+    assert conclude(nightly_run("1", skipped, allow_skipped=True), past()).verdict == "inconclusive"
 
 
-def test_a_night_says_what_changed():
-    first = night("9", run("a", version="1"), run("b", "old"), run("c", "stays"), run("d", "unplanned"))
-    second = night(
+def test_a_nightly_run_says_what_changed():
+    first = nightly_run("9", run("a", version="1"), run("b", "old"), run("c", "stays"), run("d", "unplanned"))
+    second = nightly_run(
         "10", run("a", "new", "stays", version="2"), run("b"), run("c", "stays"), run("e"), harness="2"
     )
     result = conclude(second, past(first))
     assert [(each.kind, each.subject) for each in result.changes] == [
         ("new finding", "stays"), ("new finding", "new"), ("finding gone", "old"), ("version", "db"),
-        ("version", "acked"), ("worse", "a"), ("better", "b"), ("cell added", "e"), ("cell removed", "d"),
+        ("version", "acked"), ("worse", "a"), ("better", "b"), (("test case " "added"), "e"), (("test case " "removed"), "d"),
     ]  # fmt: skip
     assert [(each.key, each.since, each.runs) for each in result.findings] == [
         ("stays", "9", 2),
@@ -90,11 +90,11 @@ def test_a_night_says_what_changed():
     assert conclude(replace(second, name="11"), past(first, second)).changes == ()
 
 
-def test_the_reports_of_a_night_escape_hostile_text(tmp_path):
+def test_the_reports_of_a_nightly_run_escape_hostile_text(tmp_path):
     hostile = "<img src=x>\x1b[2J\u202e\n# [a](b)"
     known = (KnownFinding(finding=hostile, issue=hostile, reason=hostile),)
-    tonight = night("2", run("a", hostile, version=hostile), known=known, plan=hostile, harness=hostile)
-    write_reports(tmp_path, conclude(tonight, past(night(hostile, run("a")))))
+    tonight = nightly_run("2", run("a", hostile, version=hostile), known=known, plan=hostile, harness=hostile)
+    write_reports(tmp_path, conclude(tonight, past(nightly_run(hostile, run("a")))))
     ET.parse(tmp_path / "junit.xml")
     text = (tmp_path / "summary.md").read_text()
     assert not any(each in text for each in ("<img src=x>", "\x1b", "\u202e", "\n# ", "[a](b)"))
@@ -104,20 +104,20 @@ def test_the_reports_of_a_night_escape_hostile_text(tmp_path):
 
 
 def test_fixed_seeds_without_a_run_are_named(tmp_path):
-    result = conclude(night("1", run("a"), fixed_seeds={"a": (1, 2, 3)}), past())
+    result = conclude(nightly_run("1", run("a"), fixed_seeds={"a": (1, 2, 3)}), past())
     assert "- a: 2, 3" in write_reports(tmp_path, result)
 
 
 @pytest.mark.parametrize(("key", "verdict"), [("stale", "inconclusive"), ("lost/async", "passed")])
-def test_a_night_that_did_not_retry_a_failure_does_not_pass(key, verdict):
-    before = past(night("1", run("a", "lost/async"), run("a", key, seed=7), known=KNOWN))
-    result = conclude(night("2", run("a", "lost/async"), known=KNOWN), before)
+def test_a_nightly_run_that_did_not_retry_a_failure_does_not_pass(key, verdict):
+    before = past(nightly_run("1", run("a", "lost/async"), run("a", key, seed=7), known=KNOWN))
+    result = conclude(nightly_run("2", run("a", "lost/async"), known=KNOWN), before)
     assert result.verdict == verdict
     assert ("seed 7 of a" in result.headline) == (key == "stale")
 
 
 def test_a_new_finding_that_is_known_says_so():
-    result = conclude(night("2", run("a", "lost/async"), known=KNOWN), past(night("1", run("a"))))
+    result = conclude(nightly_run("2", run("a", "lost/async"), known=KNOWN), past(nightly_run("1", run("a"))))
     assert result.changes[0].sentence.startswith("New in a, but known as DB-1: ")
 
 
@@ -133,29 +133,33 @@ LOSES = (replace(KNOWN[0], loses=True),)
         (run("a", "lost/async", **LOSS), KNOWN + LOSES, "passed"),
         (run("a", "lost/async", **LOSS | {"permitted": 9, "forbidden": 0}), KNOWN, "passed"),
         (
-            run("a", "lost/async", doubt=True, losing=["doubt"], **LOSS | {"forbidden": 0}),
+            run("a", "lost/async", inconclusive_finding=True, losing=["doubt"], **LOSS | {"forbidden": 0}),
             KNOWN,
             "inconclusive",
         ),
     ],
 )
 def test_an_entry_excuses_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
-    result = conclude(night("1", one, known=known), past())
+    result = conclude(nightly_run("1", one, known=known), past())
     assert result.verdict == verdict
     assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "failed")
 
 
 def test_a_seed_that_lost_writes_is_repeated_although_its_key_is_known():
-    before = past(night("1", run("a", "lost/async"), run("a", "lost/async", seed=7, **LOSS), known=KNOWN))
+    before = past(
+        nightly_run("1", run("a", "lost/async"), run("a", "lost/async", seed=7, **LOSS), known=KNOWN)
+    )
     assert before.open_seeds("a") == [7]
-    assert conclude(night("2", run("a", "lost/async"), known=KNOWN), before).verdict == "inconclusive"
+    assert conclude(nightly_run("2", run("a", "lost/async"), known=KNOWN), before).verdict == "inconclusive"
 
 
 def test_a_first_loss_is_a_change_even_if_it_is_permitted_or_known():
     permitted, known = run("a", lost=3, permitted=3), run("a", "lost/async", **LOSS)
     runs = run("a"), permitted, permitted, known, run("a"), known
-    nights = [night(str(number), each, known=LOSES) for number, each in enumerate(runs)]
-    changes = (conclude(each, past(*nights[:number])).changes for number, each in enumerate(nights))
+    nightly_runs = [nightly_run(str(number), each, known=LOSES) for number, each in enumerate(runs)]
+    changes = (
+        conclude(each, past(*nightly_runs[:number])).changes for number, each in enumerate(nightly_runs)
+    )
     assert [number for number, each in enumerate(changes) if any(c.kind == "first loss" for c in each)] == [
         1,
         3,
@@ -164,9 +168,14 @@ def test_a_first_loss_is_a_change_even_if_it_is_permitted_or_known():
 
 def test_the_summary_gives_writes_losses_failovers_and_warnings(tmp_path):
     calm = run(
-        "a", acknowledged=50, looked_for=50, lost=0, folder="cells/a-s1", warnings=("the log is full",)
+        "a",
+        acknowledged=50,
+        looked_for=50,
+        lost=0,
+        directory="test_cases/a-s1",
+        warnings=("the log is full",),
     )
-    result = conclude(night("1", calm, run("b", "lost/async", failovers=2, **LOSS)), past())
+    result = conclude(nightly_run("1", calm, run("b", "lost/async", failovers=2, **LOSS)), past())
     summary = write_reports(tmp_path, result)
     assert "a: 0 of 50 writes lost over 0 failovers. No failover counted" in summary
     for text in (summary, (tmp_path / "report.html").read_text()):
@@ -175,26 +184,29 @@ def test_the_summary_gives_writes_losses_failovers_and_warnings(tmp_path):
         assert "1 run in a: the log is full" in text
 
 
-def test_a_night_of_mixed_builds_does_not_pass():
+def test_a_nightly_run_of_mixed_builds_does_not_pass():
     def on(name, sha256):
         return run(name, server=ServerOrigin(source="a host", program="/bin/db", sha256=sha256))
 
-    assert conclude(night("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "passed"
-    assert conclude(night("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"
+    assert conclude(nightly_run("1", on("a", "1"), on("b", "1"), starts=2), past()).verdict == "passed"
+    assert conclude(nightly_run("1", on("a", "1"), on("b", "2"), starts=2), past()).verdict == "inconclusive"
 
 
-def test_the_night_after_a_damaged_night_is_inconclusive():
-    damaged, later = replace(night("1", run("a")), damaged=("line 3 is damaged",)), night("2", run("a"))
+def test_the_nightly_run_after_a_damaged_nightly_run_is_inconclusive():
+    damaged, later = (
+        replace(nightly_run("1", run("a")), damaged=("line 3 is damaged",)),
+        nightly_run("2", run("a")),
+    )
     assert conclude(later, past(damaged)).verdict == "inconclusive"
-    assert conclude(night("3", run("a")), past(damaged, later)).verdict == "passed"
+    assert conclude(nightly_run("3", run("a")), past(damaged, later)).verdict == "passed"
 
 
 @pytest.mark.parametrize(("keys", "verdict"), [(["lost"], "passed"), ([], "inconclusive")])
 def test_a_planted_bug_must_be_found_and_is_no_finding(keys, verdict):
     runs = [replace(each, provoked=True) for each in (run("a"), run("a", *keys, seed=2, **LOSS))]
-    tonight = night("2", *runs, fixed_seeds={"a": (1, 2, 3)})
-    result = conclude(tonight, past(night("1", run("a"))))
-    assert (result.verdict, result.findings, result.lost, result.cells[0].missed_seeds) == (
+    tonight = nightly_run("2", *runs, fixed_seeds={"a": (1, 2, 3)})
+    result = conclude(tonight, past(nightly_run("1", run("a"))))
+    assert (result.verdict, result.findings, result.lost, result.test_cases[0].missed_seeds) == (
         verdict,
         (),
         0,
@@ -203,10 +215,10 @@ def test_a_planted_bug_must_be_found_and_is_no_finding(keys, verdict):
     assert not past(tonight).open and not past(tonight).lost
 
 
-def test_a_night_reports_a_measurement_that_has_changed():
+def test_a_nightly_run_reports_a_measurement_that_has_changed():
     def probed(name, count):
-        copy = MeasuredCopy(copy=Copy.REPLICA_DISK, nodes=2, promised=0, promise="no", measured=count)
-        return night(name, run("a", measurement=Measurement(copies=(copy,), behaves_as=None)))
+        copy = MeasuredCopy(copy=Copy.REPLICA_DISK, nodes=2, guaranteed=0, guarantee="no", measured=count)
+        return nightly_run(name, run("a", measurement=Measurement(copies=(copy,), behaves_as=None)))
 
     before = past(probed("1", 1), probed("2", None))
     assert not conclude(probed("3", 1), before).changes and not conclude(probed("3", None), before).changes
@@ -215,8 +227,8 @@ def test_a_night_reports_a_measurement_that_has_changed():
 
 
 @pytest.mark.parametrize(("other", "verdict"), [("probe", "inconclusive"), ("primary-destroyed", "passed")])
-def test_a_night_passes_only_if_one_of_its_failures_applies(other, verdict):
+def test_a_nightly_run_passes_only_if_one_of_its_failures_applies(other, verdict):
     void = run("replica-lags", verdict=Verdict.INCONCLUSIVE, skipped="no replica can lag", applies=False)
-    result = conclude(night("1", run(other), void), past())
+    result = conclude(nightly_run("1", run(other), void), past())
     assert result.verdict == verdict
     assert ("db: no failure applies" in result.headline) is (verdict == "inconclusive")

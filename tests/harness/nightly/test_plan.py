@@ -33,10 +33,10 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
         "systems: [reference, redis], modes: [async, hybrid], backend: [sim, local], set: {workload.rate: 7},"
         "exclude: ['*.redis.*.sim', '*.hybrid.local']"
     )
-    assert [each.name for each in plan.cells] == [
+    assert [each.name for each in plan.test_cases] == [
         "s.reference.async.sim", "s.reference.async.local", "s.reference.hybrid.sim", "s.redis.async.local",
     ]  # fmt: skip
-    assert {each.scenario.rate for each in plan.cells} == {7}
+    assert {each.scenario.rate for each in plan.test_cases} == {7}
 
 
 @pytest.mark.parametrize(
@@ -46,83 +46,83 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
         ("scenarios", ("none", "primary-isolated"), "primary-isolated"),
     ],
 )
-def test_faults_and_failures_give_the_cells_of_the_matrix_in_every_mode(load, key, names, one):
+def test_faults_and_failures_give_the_test_cases_of_the_matrix_in_every_mode(load, key, names, one):
     plan = load(
         f"}}\n- {{{key}: [{', '.join(names)}], backend: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
     )
-    own, *cells = plan.cells
+    own, *test_cases = plan.test_cases
     same = matrix.Plan(**{PLAN_FIELDS[key]: names}, backends=("sim",), time_limit_s=12, nodes=5)
     assert {
-        f"{each.scenario.mode}-{each.scenario.name}": replace(each.scenario, name="") for each in cells
+        f"{each.scenario.mode}-{each.scenario.name}": replace(each.scenario, name="") for each in test_cases
     } == {each.name: replace(each.scenario, name="") for each in Verification(same).runs}
-    assert f"{one}.reference.hybrid.sim" in [each.name for each in cells]
-    assert (own.cell.rotation, {each.cell.rotation for each in cells}) == (None, {2})
+    assert f"{one}.reference.hybrid.sim" in [each.name for each in test_cases]
+    assert (own.test_case.rotation, {each.test_case.rotation for each in test_cases}) == (None, {2})
 
 
 @pytest.mark.parametrize(("key", "name"), [("scenarios", "primary-destroyed"), ("faults", "power-cut:all")])
-def test_slow_machines_set_the_pace_of_a_night_as_they_do_in_the_matrix(load, monkeypatch, key, name):
+def test_slow_machines_set_the_pace_of_a_nightly_run_as_they_do_in_the_matrix(load, monkeypatch, key, name):
     slow = DefaultMatrix(time_limit_s=12, least_timeout_s=11, rate=60)
     monkeypatch.setattr(Backend, "default_matrix", lambda _: slow)
     entry = f"}}\n- {{{key}: '{name}', modes: sync"
-    scenario = load(entry).cells[1].scenario
+    scenario = load(entry).test_cases[1].scenario
     same, _ = matrix.fit_to_backends(
         matrix.Plan(**{PLAN_FIELDS[key]: (name,)}, modes=(scenario.mode,)), configured=False
     )
     assert scenario == replace(Verification(same).runs[0].scenario, name=scenario.name)
     assert (timeouts.longest_s(scenario) >= 11) is (key == "scenarios")
-    assert load(entry + ", set: {workload.rate: 7}").cells[1].scenario.rate == 7
+    assert load(entry + ", set: {workload.rate: 7}").test_cases[1].scenario.rate == 7
 
 
 def test_matrix_stands_for_every_fault_scenario(load):
-    _, *cells = load("}\n- {scenarios: matrix, modes: sync").cells
-    assert [each.name for each in cells] == [
+    _, *test_cases = load("}\n- {scenarios: matrix, modes: sync").test_cases
+    assert [each.name for each in test_cases] == [
         f"{name}.reference.sync.local" for name in usual(FAULT_SCENARIOS)
     ]
 
 
 def test_all_adds_the_examples_that_were_written_for_the_system_and_the_mode(load):
-    _, *cells = load("}\n- {scenarios: all, modes: async, systems: [reference, redis]").cells
-    examples = {file.stem for file in matrix.textbook_files() if scenario_file.load(file).mode == "async"}
+    _, *test_cases = load("}\n- {scenarios: all, modes: async, systems: [reference, redis]").test_cases
+    examples = {file.stem for file in matrix.example_files() if scenario_file.load(file).mode == "async"}
     assert examples
     for system, expected in (("reference", examples), ("redis", set())):
-        names = {each.cell.scenario for each in cells if each.cell.system == system}
+        names = {each.test_case.scenario for each in test_cases if each.test_case.system == system}
         assert names == {*usual(FAULT_SCENARIOS), *expected}
 
 
 def test_in_one_entry_a_fault_scenario_runs_in_every_mode_and_a_file_in_its_own(load):
-    _, *cells = load("}\n- {scenarios: [none, 01-async-restart], backend: sim").cells
-    assert [each.name for each in cells] == [
+    _, *test_cases = load("}\n- {scenarios: [none, 01-async-restart], backend: sim").test_cases
+    assert [each.name for each in test_cases] == [
         *(f"none.reference.{mode}.sim" for mode in Mode),
         "01-async-restart.reference.async.sim",
     ]
 
 
-def test_a_failure_that_a_system_adds_gets_cells_for_that_system_only(load):
-    _, *cells = load("}\n- {scenarios: matrix, modes: async, systems: [redis, mariadb]").cells
-    own = [each.cell.system for each in cells if each.cell.scenario == "late-replicas-restart"]
+def test_a_failure_that_a_system_adds_gets_test_cases_for_that_system_only(load):
+    _, *test_cases = load("}\n- {scenarios: matrix, modes: async, systems: [redis, mariadb]").test_cases
+    own = [each.test_case.system for each in test_cases if each.test_case.scenario == "late-replicas-restart"]
     assert own == ["mariadb"]
-    assert len(cells) == 2 * len(usual(FAULT_SCENARIOS)) + 2
+    assert len(test_cases) == 2 * len(usual(FAULT_SCENARIOS)) + 2
 
 
-def test_the_cells_of_failures_follow_set_systems_and_exclude(load):
+def test_the_test_cases_of_failures_follow_set_systems_and_exclude(load):
     _, automatic, manual = load(
         "}\n- {scenarios: [none, primary-destroyed], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
-    ).cells
+    ).test_cases
     assert (manual.name, manual.scenario.rate) == ("primary-destroyed.manual.sync.local", 7)
     assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
 
 
-def test_each_seed_of_a_generated_cell_draws_its_own_faults_within_the_entry(load):
-    _, cell = load(
+def test_each_seed_of_a_generated_test_case_draws_its_own_faults_within_the_entry(load):
+    _, test_case = load(
         "}\n- {generated: [pause], modes: sync, backend: sim, set: {nodes: 5, workload.rate: 7}"
-    ).cells
-    generated = [cell.scenario_of(seed) for seed in range(5)]
-    assert (cell.name, cell.provoked) == ("generated.reference.sync.sim", False)
+    ).test_cases
+    generated = [test_case.scenario_of(seed) for seed in range(5)]
+    assert (test_case.name, test_case.provoked) == ("generated.reference.sync.sim", False)
     assert {(each.mode, each.nodes, each.rate) for each in generated} == {("sync", 5, 7)}
     assert {step.fault for each in generated for step in each.faults} - {"promote"} == {"pause"}
     assert len({str(each.faults) for each in generated}) == 5
-    assert cell.scenario_of(3) == generated[3]
+    assert test_case.scenario_of(3) == generated[3]
 
 
 def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(load, monkeypatch):
@@ -134,26 +134,31 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
         load("}\n- {generated: power-cut").fit_to_host()
 
 
-def test_a_pattern_gives_a_cell_for_each_planted_bug(load):
-    _, *cells = load("}\n- {bugs: 'ack-before-*-flush', backend: sim").cells
-    assert {"ack-before-local-flush", "ack-before-replica-flush"} <= {each.cell.scenario for each in cells}
-    assert all(each.provoked and each.scenario_of(9).settings["bug"] == each.cell.scenario for each in cells)
+def test_a_pattern_gives_a_test_case_for_each_planted_bug(load):
+    _, *test_cases = load("}\n- {bugs: 'ack-before-*-flush', backend: sim").test_cases
+    assert {"ack-before-local-flush", "ack-before-replica-flush"} <= {
+        each.test_case.scenario for each in test_cases
+    }
+    assert all(
+        each.provoked and each.scenario_of(9).settings["bug"] == each.test_case.scenario
+        for each in test_cases
+    )
 
 
 @pytest.mark.needs("git")
-def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, tmp_path):
+def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, tmp_path):
     def git(*args):
         argv = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *args]
         return subprocess.check_output(argv, cwd=tmp_path, text=True)
 
-    (plain,) = load().cells
+    (plain,) = load().test_cases
     for args in (["init", "-q"], ["add", "."], ["commit", "-m", "first"]):
         git(*args)
-    (planted,) = load("systems: {settings: {bug: promote-the-shortest-log}, source: .}").cells
-    assert planted.cell == plain.cell
+    (planted,) = load("systems: {settings: {bug: promote-the-shortest-log}, source: .}").test_cases
+    assert planted.test_case == plain.test_case
     assert planted.scenario.settings == {"bug": "promote-the-shortest-log"}
     assert planted.commit.startswith(git("rev-parse", "HEAD")[:12] + "-dirty")
-    (edited,) = load("systems: {source: .}").cells
+    (edited,) = load("systems: {source: .}").test_cases
     assert edited.commit != planted.commit
 
 
@@ -174,9 +179,9 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
         (
             "systems: {settings: {bug: x}}",
             "budget: 1h",
-            r"plan.yaml:3:.*\(in the cell s.reference.async.local",
+            r"plan.yaml:3:.*\(in the test case s.reference.async.local",
         ),
-        ("systems: [reference, {settings: {k: 1}}]", "budget: 1h", "two cells are called"),
+        ("systems: [reference, {settings: {k: 1}}]", "budget: 1h", "two test cases are called"),
         ("systems: {source: absent}", "budget: 1h", "finds no commit"),
         ("seeds: {fixed: [], new: 0}", "budget: 1h", "leaves no seed"),
         ("faults: kill", "budget: 1h", "has `scenarios` or `faults`"),
@@ -232,7 +237,7 @@ def test_a_cell_keeps_its_name_with_a_planted_bug_and_records_the_commit(load, t
             "budget: 1h",
             "bugs: .*redis has no planted",
         ),
-        ("exclude: '*'", "budget: 1h", "matrix: has no cell"),
+        ("exclude: '*'", "budget: 1h", "matrix: has no test case"),
         ("}\n- {scenarios: absent.yaml", "budget: 1h", "plan.yaml:4:.* matches no file"),
     ],
 )
@@ -247,9 +252,9 @@ def test_a_known_finding_needs_an_issue_and_a_reason(tmp_path):
     path.write_text("known:\n- {finding: lost, issue: 12}\n")
     with pytest.raises(UsageError, match=r"known.yaml:2:3: known.0.reason: missing"):
         known_findings.load(path)
-    path.write_text("known:\n- {finding: lost, issue: 12, reason: why, cells: a*}\n")
+    path.write_text("known:\n- {finding: lost, issue: 12, reason: why, test_cases: a*}\n")
     assert known_findings.load(path) == (
-        known_findings.KnownFinding(finding="lost", issue="#12", reason="why", cells=("a*",)),
+        known_findings.KnownFinding(finding="lost", issue="#12", reason="why", test_cases=("a*",)),
     )
 
 

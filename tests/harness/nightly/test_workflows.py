@@ -1,4 +1,4 @@
-"""The ready workflows are linted, and their steps after the installation run on a night with a violation."""
+"""The ready workflows are linted, and their steps after the installation run on a nightly run with a violation."""
 
 import configparser
 import json
@@ -45,11 +45,11 @@ def _checkout(tmp_path, monkeypatch):
     Path("acked/nightly.yaml").write_text(PLAN)
     Path("acked/s.yaml").write_text(SCENARIO)
     # None of these may be published: a log with the name of a report, a private file, and links to that file.
-    for name in ("nights/0/cells/s/logs/n1/report.html", "nights/0/index.html", "private/report.html"):
+    for name in ("nightly/0/test_cases/s/logs/n1/report.html", "nightly/0/index.html", "private/report.html"):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(PRIVATE)
-    Path("nights/0/report.html").symlink_to(tmp_path / "private/report.html")
-    Path("nights/linked").symlink_to(tmp_path / "private")
+    Path("nightly/0/report.html").symlink_to(tmp_path / "private/report.html")
+    Path("nightly/linked").symlink_to(tmp_path / "private")
 
 
 def assert_only_pages_are_published():
@@ -58,7 +58,7 @@ def assert_only_pages_are_published():
     assert not [path for path in published if path.is_symlink() or PRIVATE in path.read_text()]
     for page in Path("public").rglob("index.html"):
         links = re.findall(r'href="([^#"][^"]*)"', page.read_text())
-        assert any("/cells/" in link for link in links)
+        assert any("/test_cases/" in link for link in links)
         assert all((page.parent / unquote(link)).is_file() for link in links)
 
 
@@ -82,67 +82,73 @@ def test_a_workflow_follows_its_schema(schema, paths):
     "path", [READY / "nightly.yaml", READY / "nightly-vms.yaml", ROOT / ".ci/nightly.yaml"]
 )
 def test_a_ready_plan_is_valid(path):
-    assert plan.load_plan(path).cells
+    assert plan.load_plan(path).test_cases
 
 
-def test_our_plan_for_vms_has_every_mode_and_every_cell_of_the_matrix():
-    cells = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").cells
+def test_our_plan_for_vms_has_every_mode_and_every_test_case_of_the_matrix():
+    test_cases = plan.load_plan(ROOT / ".ci/nightly-vms.yaml").test_cases
     every = Verification(Plan(fault_scenarios=usual(FAULT_SCENARIOS), faults=tuple(in_matrix()))).runs
-    assert {f"{each.scenario.mode}-{each.scenario.name}" for each in cells} == {each.name for each in every}
-    assert {each.scenario.name for each in cells if not each.cell.rotation} == set(usual(FAULT_SCENARIOS))
+    assert {f"{each.scenario.mode}-{each.scenario.name}" for each in test_cases} == {
+        each.name for each in every
+    }
+    assert {each.scenario.name for each in test_cases if not each.test_case.rotation} == set(
+        usual(FAULT_SCENARIOS)
+    )
 
 
 def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itself():
     Path("acked/nightly-vms.yaml").write_text(VMS)
     jobs = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
-    assert jobs["night"]["needs"] == "vms"
-    assert jobs["vms"]["steps"][3]["with"] == jobs["night"]["steps"][2]["with"]
+    assert jobs["nightly_run"]["needs"] == "vms"
+    assert jobs["vms"]["steps"][3]["with"] == jobs["nightly_run"]["steps"][2]["with"]
     for number in (1, 2):
-        for job, name, codes in (("vms", f"{number}-vms", [0, 0]), ("night", f"{number}", [1, 0, 0])):
+        for job, name, codes in (("vms", f"{number}-vms", [0, 0]), ("nightly_run", f"{number}", [1, 0, 0])):
             scripts = [step["run"] for step in jobs[job]["steps"][3:] if "run" in step]
-            assert [shell(each, NIGHT=name, GITHUB_STEP_SUMMARY="summary") for each in scripts] == codes
-    uploads = jobs["vms"]["steps"][-1]["with"]["path"].replace("${{ env.NIGHT }}", "2-vms").split()
+            assert [shell(each, RUN_NAME=name, GITHUB_STEP_SUMMARY="summary") for each in scripts] == codes
+    uploads = jobs["vms"]["steps"][-1]["with"]["path"].replace("${{ env.RUN_NAME }}", "2-vms").split()
     assert all(Path(path).exists() for path in uploads)
-    for folder, previous in (("nights/2", "1"), ("nights/vms/2-vms", "1-vms")):
-        result = json.loads(Path(folder, "batch.json").read_text())
+    for directory, previous in (("nightly/2", "1"), ("nightly/vms/2-vms", "1-vms")):
+        result = json.loads(Path(directory, "batch.json").read_text())
         assert (result["previous"], result["changes"]) == (previous, [])
-    assert "FAILED: 0 of 1 kept their promise; 1 broke its promise" in Path("public/index.html").read_text()
-    assert "PASSED: 1 of 1 kept its promise" in Path("public/vms/index.html").read_text()
+    assert (
+        "FAILED: 0 of 1 kept their guarantee; 1 broke its guarantee" in Path("public/index.html").read_text()
+    )
+    assert "PASSED: 1 of 1 kept its guarantee" in Path("public/vms/index.html").read_text()
     assert_only_pages_are_published()
 
 
-def test_github_publishes_a_red_night_and_keeps_its_exit_code():
-    text = (READY / "github.yml").read_text().replace("${{ env.NIGHT }}", "7.1")
-    restore, night, *later = yaml.safe_load(text)["jobs"]["night"]["steps"][2:]
-    assert shell(night["run"], NIGHT="7.1") == 1
+def test_github_publishes_a_red_nightly_run_and_keeps_its_exit_code():
+    text = (READY / "github.yml").read_text().replace("${{ env.RUN_NAME }}", "7.1")
+    restore, nightly_run, *later = yaml.safe_load(text)["jobs"]["nightly_run"]["steps"][2:]
+    assert shell(nightly_run["run"], RUN_NAME="7.1") == 1
     assert Path(restore["with"]["path"], "7.1").is_dir()
     assert later[-1]["if"] == "${{ !cancelled() && steps.collect.outcome == 'success' }}"
     assert later[-2]["id"] == "collect"
     assert {step["if"] for step in later[:-1]} == {"always()", "${{ !cancelled() }}"}
     for step in later:
         if "run" in step:
-            assert shell(step["run"], NIGHT="7.1", GITHUB_STEP_SUMMARY="summary") == 0
+            assert shell(step["run"], RUN_NAME="7.1", GITHUB_STEP_SUMMARY="summary") == 0
         else:
             assert all(Path(path).exists() for path in step["with"]["path"].split())
-    assert "FAILED: 0 of 1 kept their promise; 1 broke its promise" in Path("summary").read_text()
+    assert "FAILED: 0 of 1 kept their guarantee; 1 broke its guarantee" in Path("summary").read_text()
     assert_only_pages_are_published()
 
 
-def test_our_own_night_differs_only_in_its_installation():
+def test_our_own_nightly_run_differs_only_in_its_installation():
     ready = yaml.safe_load((READY / "github.yml").read_text().replace("acked/nightly", ".ci/nightly"))["jobs"]
     ours = yaml.safe_load(OURS.read_text())["jobs"]
-    del ready["night"]["steps"][1], ours["night"]["steps"][1]
+    del ready["nightly_run"]["steps"][1], ours["nightly_run"]["steps"][1]
     del ready["vms"]["steps"][2], ours["vms"]["steps"][2]
     assert ready == {name: ours[name] for name in ready}
 
 
-def test_gitlab_publishes_a_red_night_and_keeps_its_exit_code():
+def test_gitlab_publishes_a_red_nightly_run_and_keeps_its_exit_code():
     jobs = yaml.safe_load((READY / "gitlab-ci.yml").read_text().replace("$CI_PIPELINE_IID", "7"))
-    night, reports = jobs["acked-night"], jobs["acked-night"]["artifacts"]["reports"]
-    assert shell("\n".join(night["script"])) == 0
+    nightly_run, reports = jobs["acked-nightly_run"], jobs["acked-nightly_run"]["artifacts"]["reports"]
+    assert shell("\n".join(nightly_run["script"])) == 0
     for path in (
-        *night["artifacts"]["paths"],
-        *night["cache"]["paths"],
+        *nightly_run["artifacts"]["paths"],
+        *nightly_run["cache"]["paths"],
         reports["junit"],
         "public/index.html",
     ):
@@ -173,14 +179,14 @@ def packages(name):
 
 def test_the_ready_workflows_install_the_packages_that_make_installs():
     github = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
-    gitlab = yaml.safe_load((READY / "gitlab-ci.yml").read_text())["acked-night"]["before_script"]
+    gitlab = yaml.safe_load((READY / "gitlab-ci.yml").read_text())["acked-nightly_run"]["before_script"]
     vms = github["vms"]["steps"][2]["run"]
-    for script in (vms, github["night"]["steps"][1]["run"], " ".join(gitlab)):
+    for script in (vms, github["nightly_run"]["steps"][1]["run"], " ".join(gitlab)):
         assert {"fuse3"} < packages("PROGRAMS_TO_RUN") <= set(script.split())
     assert packages("PROGRAMS_FOR_VMS") <= set(vms.split())
 
 
-def test_our_nights_run_the_cases_of_every_system():
+def test_our_nightly_runs_run_the_cases_of_every_system():
     systems = yaml.safe_load(OURS.read_text())["jobs"]["databases"]["strategy"]["matrix"]["system"]
     assert set(systems) == {
         each.parent.name for each in ROOT.glob("nodes/systems/track_record/*/known_issues.yaml")

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import preconditions
-from harness.api.checker import not_judged, result_of
-from harness.api.injection import Episode, Proof, idle
+from harness.api.checker import not_applicable, result_of
+from harness.api.injection import Evidence, Injection, idle
 from harness.history.record.result import RunResult
 from harness.history.record.summary import FirstTry, summarise
 from harness.report import confidence
@@ -19,7 +19,7 @@ CLEAN = RunResult(
 
 
 def run(**changes):
-    return summarise(replace(CLEAN, **changes), folder=None)
+    return summarise(replace(CLEAN, **changes), directory=None)
 
 
 def test_the_risk_bound_follows_the_rule_of_three():
@@ -62,7 +62,7 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
         run(lost=1, verdict=Verdict.INCONCLUSIVE),
         run(lost=1, backend="sim", failovers=1),
         run(verdict=Verdict.FAILED),
-        replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, folder="")),
+        replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, directory="")),
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):
@@ -74,16 +74,16 @@ def test_real_runs_count_with_any_seed_and_simulated_runs_with_distinct_seeds():
 
 
 def test_faults_and_checks_that_showed_nothing_are_named():
-    shown = (Proof(what="", shown=True),)
-    episodes = [
-        Episode(id=0, fault="kill", targets=("n1",), from_ns=0, injected=shown, healed=shown),
-        Episode(id=1, fault="pause", targets=(), from_ns=0, injected=(idle(""),), healed=shown),
-        Episode(id=2, fault="slow", targets=("n1",), from_ns=0, injected=shown),
+    shown = (Evidence(what="", shown=True),)
+    injections = [
+        Injection(id=0, fault="kill", targets=("n1",), from_ns=0, injected=shown, healed=shown),
+        Injection(id=1, fault="pause", targets=(), from_ns=0, injected=(idle(""),), healed=shown),
+        Injection(id=2, fault="slow", targets=("n1",), from_ns=0, injected=shown),
     ]
     planned = [FaultStep(fault=name, otherwise="kill", at_s=0) for name in ("power-cut", "pause", "slow")]
-    checks = not_judged("copies", "no reports"), result_of("durability", "")
+    checks = not_applicable("copies", "no reports"), result_of("durability", "")
     assert confidence.of(
-        [run(faults=preconditions.tally(planned, episodes), checks=checks, clients_s=4)]
+        [run(faults=preconditions.tally(planned, injections), checks=checks, clients_s=4)]
     ).weaknesses == (
         "The clients worked for only 4.0 s. Defects that need more time or data stay hidden.",
         "1 fault was skipped: power-cut.",
@@ -94,9 +94,9 @@ def test_faults_and_checks_that_showed_nothing_are_named():
 
 
 def test_a_verification_keeps_modes_systems_and_cases_apart():
-    cell, case = replace(run(), fault="kill"), run(name="both-disks", lost=5, permitted=5)
-    found = confidence.by_mode([cell, case, run(mode="async", lost=2)])
+    test_case, case = replace(run(), fault="kill"), run(name="both-disks", lost=5, permitted=5)
+    found = confidence.by_mode([test_case, case, run(mode="async", lost=2)])
     assert found["sync"].sentence and "both-disks" in found["sync"].weaknesses[-1]
     assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
-    assert confidence.by_mode([cell, replace(case, verdict=Verdict.FAILED)])["sync"].sentence is None
+    assert confidence.by_mode([test_case, replace(case, verdict=Verdict.FAILED)])["sync"].sentence is None
     assert list(confidence.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]

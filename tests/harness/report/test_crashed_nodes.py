@@ -23,16 +23,25 @@ faults: {faults}
 
 
 def run(
-    folder: Path, system: str, *, time_limit_s: float = 2, faults: str = "[]"
+    directory: Path, system: str, *, time_limit_s: float = 2, faults: str = "[]"
 ) -> tuple[int, dict[str, Any]]:
-    scenario = folder / "scenario.yaml"
+    scenario = directory / "scenario.yaml"
     scenario.write_text(
         SCENARIO.format(
             name=system.lower(), store=STORE, system=system, time_limit_s=time_limit_s, faults=faults
         )
     )
     done = subprocess.run(
-        [sys.executable, "-m", "harness", "run", str(scenario), "--json", "--folder", str(folder / "run")],
+        [
+            sys.executable,
+            "-m",
+            "harness",
+            "run",
+            str(scenario),
+            "--json",
+            "--directory",
+            str(directory / "run"),
+        ],
         capture_output=True,
         timeout=300,
         check=False,
@@ -42,8 +51,8 @@ def run(
     return done.returncode, result
 
 
-def page(folder: Path) -> str:
-    return (folder / "run" / "report.html").read_text()
+def page(directory: Path) -> str:
+    return (directory / "run" / "report.html").read_text()
 
 
 def test_a_node_that_exits_at_its_start_is_not_waited_for(tmp_path: Path) -> None:
@@ -58,8 +67,12 @@ def test_a_node_that_exits_at_its_start_is_not_waited_for(tmp_path: Path) -> Non
 def test_a_node_killed_from_outside_is_named(tmp_path: Path) -> None:
     status, result = run(tmp_path, "Killed")
     assert (status, result["verdict"]) == (2, "inconclusive"), "a node is missing in the end"
-    (death,) = result["deaths"]
-    assert (death["node"], death["process"], death["status"]) == ("n2", "store", -9)
+    (unexpected_exit,) = result["unexpected_exits"]
+    assert (unexpected_exit["node"], unexpected_exit["process"], unexpected_exit["status"]) == (
+        "n2",
+        "store",
+        -9,
+    )
     assert result["forbidden"] == 0
     assert "store on n2 was killed by SIGKILL (logs/n2/store.log)" in page(tmp_path)
 
@@ -69,8 +82,8 @@ def test_a_node_that_refuses_its_damaged_log_says_why(tmp_path: Path) -> None:
         tmp_path, "Damaged", time_limit_s=3, faults="[{kill: {}, target: n2, at_s: 1, for_s: 0.2}]"
     )
     assert (status, result["verdict"]) == (1, "failed"), "nobody but the system can write to its disks"
-    (death,) = result["deaths"]
-    assert (death["node"], death["status"]) == ("n2", 65)
-    assert "checksum" in death["last_line"]
-    assert death["last_line"] in page(tmp_path)
+    (unexpected_exit,) = result["unexpected_exits"]
+    assert (unexpected_exit["node"], unexpected_exit["status"]) == ("n2", 65)
+    assert "checksum" in unexpected_exit["last_line"]
+    assert unexpected_exit["last_line"] in page(tmp_path)
     assert "finds damaged data" in page(tmp_path)

@@ -10,9 +10,9 @@ from harness.run import lifecycle
 from harness.scenario import scenario_file
 
 
-def recording(folder: Path, fields: str = "time_limit_s: 0.5") -> Recording:
+def recording(directory: Path, fields: str = "time_limit_s: 0.5") -> Recording:
     text = f"{{name: early, mode: async, backend: sim, seed: 1, workload: {{rate: 40}}, {fields}}}"
-    return Recording(folder, scenario_file.parse(text, "early.yaml"))
+    return Recording(directory, scenario_file.parse(text, "early.yaml"))
 
 
 def test_a_system_that_does_not_start_has_only_its_error(tmp_path, monkeypatch):
@@ -33,7 +33,7 @@ def test_a_killed_harness_is_one_cause(tmp_path):
     assert cause.title == "the harness was killed before the run was over"
 
 
-def test_a_skipped_run_has_no_figures(tmp_path):
+def test_a_skipped_run_has_no_statistics(tmp_path):
     assert lifecycle.perform(
         recording(tmp_path, "faults: [{failover-command: {command: [echo]}, at_s: 1}]")
     ).skipped

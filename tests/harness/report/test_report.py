@@ -11,21 +11,21 @@ from msgspec.structs import replace
 
 from harness import files
 from harness.analysis.grouping import fold
-from harness.api import StoryStep, sharing
+from harness.api import ExplanationStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
-from harness.api.injection import Episode, Proof
+from harness.api.injection import Evidence, Injection
 from harness.errors import DamagedError
 from harness.history.history import History, Operation, Outcome
 from harness.history.record import summary
 from harness.history.record.batch_result import (
     BatchFinding,
     BatchResult,
-    CellResult,
-    CellState,
     Counterexample,
     LossesByMode,
     Section,
+    TestCaseResult,
+    TestCaseState,
 )
 from harness.history.record.recording import Recording
 from harness.history.record.result import Latency, RootCause, Rpo, RunResult
@@ -60,15 +60,15 @@ def operations() -> Iterator[Operation]:
 
 def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
     """Return a page on which every text that can come from outside is `text`."""
-    episode = Episode(
+    injection = Injection(
         id=0,
         fault=text,
         targets=(text,),
         detail=text,
         from_ns=3 * S,
         until_ns=4 * S,
-        injected=(Proof(what=text, shown=True),),
-        healed=(Proof(what=text, shown=False),),
+        injected=(Evidence(what=text, shown=True),),
+        healed=(Evidence(what=text, shown=False),),
         error=text,
     )
     checks = tuple(check_result(text, verdict, number) for number in range(2))
@@ -87,7 +87,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
         failovers=2,
         latency=Latency(p50=0.002, p99=0.03),
         checks=checks,
-        episodes=(episode,),
+        injections=(injection,),
         error=text,
         skipped=text,
         warnings=(text,),
@@ -99,8 +99,8 @@ def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
         result=replace(result, causes=tuple(cause(text, *each) for each in enumerate(result.checks))),
         scenario=Scenario(name="x", mode=Mode.ASYNC, description=text, system=text),
         info=info(text),
-        contract=replace(contract, promise=text),
-        timeline=timeline_of(history, episodes=(episode,)),
+        contract=replace(contract, guarantee=text),
+        timeline=timeline_of(history, injections=(injection,)),
         started_ns=2 * S,
         commands=((text, text),),
         sequence=Chart(
@@ -119,7 +119,7 @@ def page(text: str = "plain", verdict: Verdict = Verdict.FAILED) -> RunPage:
 def cause(text: str, number: int, check: CheckResult) -> RootCause:
     return RootCause(
         verdict=check.verdict, checker=check.checker, key=text, title=text, sentence=text, consequences=(text,),
-        steps=(StoryStep(S, text, decisive=True), StoryStep(None, text)), findings=((number, 0),),
+        steps=(ExplanationStep(S, text, decisive=True), ExplanationStep(None, text)), findings=((number, 0),),
     )  # fmt: skip
 
 
@@ -136,26 +136,26 @@ def info(text: str) -> RunInfo:
 
 
 def verification(text: str = "plain") -> BatchResult:
-    """Return a result with a cell for each verdict and one that was not run."""
-    run = summary.summarise(page(text).result, folder=Path("cells", text))
-    cells = [
-        CellResult(
-            name=text, state=CellState.of(verdict), headline=text, why=text, runs=1,
+    """Return a result with a test case for each verdict and one that was not run."""
+    run = summary.summarise(page(text).result, directory=Path("test_cases", text))
+    test_cases = [
+        TestCaseResult(
+            name=text, state=TestCaseState.of(verdict), headline=text, why=text, runs=1,
             example=replace(run, verdict=verdict, skipped=None, fault=fault, variant=text),
         )
         for verdict, fault in zip(Verdict, ("kill", text, None, None), strict=True)
     ]  # fmt: skip
-    cells.append(CellResult(name=text, state=CellState.NOT_RUN, headline=text))
-    shortest = Counterexample(file=text, faults=1, operations=3, complete=True, run=run.folder)
+    test_cases.append(TestCaseResult(name=text, state=TestCaseState.NOT_RUN, headline=text))
+    shortest = Counterexample(file=text, faults=1, operations=3, complete=True, run=run.directory)
     finding = BatchFinding(
-        key=text, system=text, title=text, sentence=text, runs=1, lost=3, cells=(text,), seeds=(7,), example=run,
+        key=text, system=text, title=text, sentence=text, runs=1, lost=3, test_cases=(text,), seeds=(7,), example=run,
         shortest=shortest, notes=(text,),
     )  # fmt: skip
     sections = (Section(text, (text,)), Section(text, columns=(text, text), rows=((text, text),)))
     return replace(
-        batch.EMPTY, verdict=Verdict.FAILED, command=text, headline=text, about=text, cells=tuple(cells),
+        batch.EMPTY, verdict=Verdict.FAILED, command=text, headline=text, about=text, test_cases=tuple(test_cases),
         findings=(finding,), gaps=(text, text), warnings=(text,), sections=sections,
-        failed_scenarios_directory=text, folder=text,
+        failed_scenarios_directory=text, directory=text,
         answer=LossesByMode(modes={text: text}, fault_scenarios={text: (text, text)}),
     )  # fmt: skip
 
@@ -179,7 +179,7 @@ class Tags(HTMLParser):
 
 
 def pages(text: str) -> dict[str, str]:
-    links = {verification(text).cells[0].example.folder}
+    links = {verification(text).test_cases[0].example.directory}
     return {
         "run": run_page.render_run(page(text)),
         "verify": batch_report.render(verification(text), info(text), links),
@@ -207,15 +207,15 @@ def test_a_page_loads_nothing_from_the_network(kind: str) -> None:
     assert re.findall(r"url\((?!#)|@import", style) == []
     assert "default-src 'none'" in text
     links = [value for name, value in tags.attributes if name == "href"]
-    assert all(link.startswith(("cells/", "#")) for link in links)
+    assert all(link.startswith(("test_cases/", "#")) for link in links)
 
 
 @pytest.mark.parametrize("verdict", Verdict)
-def test_the_page_of_a_run_shows_its_verdict_figures_and_promise(verdict: Verdict) -> None:
+def test_the_page_of_a_run_shows_its_verdict_statistics_and_guarantee(verdict: Verdict) -> None:
     text = Tags(run_page.render_run(page("plain", verdict))).text
     for expected in (
         verdict.upper(), SYMBOLS[verdict], "812", "2 permitted, 1 forbidden",
-        "0.25 s", "3 operations, 60 bytes", "1.50 s", "2.0 ms", "30.0 ms", "What was promised",
+        "0.25 s", "3 operations, 60 bytes", "1.50 s", "2.0 ms", "30.0 ms", "What was guaranteed",
         "after a failover: a suffix", "2.000 s", "3.000 s", "4.000 s", "seed 7",
     ):  # fmt: skip
         assert expected in text
@@ -252,7 +252,7 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
     assert sum("long)" in line for line in terminal_lines) == 1
 
 
-def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_promise() -> None:
+def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_guarantee() -> None:
     result = page().result
     unmet = CheckResult(checker="expectations", verdict=Verdict.FAILED, summary="0 of 1 met")
     kept = CheckResult(checker="durability", verdict=Verdict.PASSED, summary="98 lost: 98 permitted")
@@ -266,14 +266,14 @@ def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_promise() -> None:
 
 def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None:
     result = verification()
-    headline = "; ".join((overview.kept(result.cells), *overview.troubles(result.cells)))
+    headline = "; ".join((overview.kept(result.test_cases), *overview.troubles(result.test_cases)))
     text = Tags(batch_report.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
     for expected in (
         "12 of 3,248 acknowledged",
         "8 permitted, 4 forbidden",
         "Failovers",
-        "2 cells outside",
-        "1 of 5 kept its promise; 1 broke its promise: plain",
+        "2 test cases outside",
+        "1 of 5 kept its guarantee; 1 broke its guarantee: plain",
         "1 ended in an error: plain",
         "1 could not be judged: plain",
         "1 was not run: plain",
@@ -286,25 +286,31 @@ def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None
 
 def test_results_of_one_case_on_several_kinds_of_machines_are_shown_side_by_side() -> None:
     outcome = verification()
-    cells = tuple(
+    test_cases = tuple(
         replace(
-            cell,
+            test_case,
             name=f"a-case-{kind}",
             example=replace(
-                cell.example, title="a-case", backend=kind, verdict=verdict, folder=f"cells/{kind}"
+                test_case.example,
+                title="a-case",
+                backend=kind,
+                verdict=verdict,
+                directory=f"test_cases/{kind}",
             ),
         )
-        for cell, kind, verdict in zip(
-            outcome.cells, ("sim", "ssh"), (Verdict.PASSED, Verdict.FAILED), strict=False
+        for test_case, kind, verdict in zip(
+            outcome.test_cases, ("sim", "ssh"), (Verdict.PASSED, Verdict.FAILED), strict=False
         )
     )
-    text = batch_report.render(replace(outcome, cells=cells), info("plain"), {"cells/ssh"})
+    text = batch_report.render(replace(outcome, test_cases=test_cases), info("plain"), {"test_cases/ssh"})
     (table,) = [part for part in text.split("<h2>") if part.startswith("Side by side")]
     shown = Tags(table.split("</table>")[0])
     places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "▼", "✘")]
     assert places == sorted(places)
-    assert ("href", "cells/ssh/report.html") in shown.attributes
-    assert "Side by side" not in batch_report.render(replace(outcome, cells=cells[:1]), info("plain"), {})
+    assert ("href", "test_cases/ssh/report.html") in shown.attributes
+    assert "Side by side" not in batch_report.render(
+        replace(outcome, test_cases=test_cases[:1]), info("plain"), {}
+    )
 
 
 def test_a_run_with_only_an_error_still_has_a_page() -> None:
@@ -315,7 +321,7 @@ def test_a_run_with_only_an_error_still_has_a_page() -> None:
     assert "n1 did not start" in run_page.render_run(bare)
 
 
-def test_reports_are_written_from_a_folder(tmp_path: Path) -> None:
+def test_reports_are_written_from_a_directory(tmp_path: Path) -> None:
     files.write_json(tmp_path / "results.json", page().result)
     assert run_page.write_run(Recording(tmp_path)) == tmp_path / "report.html"
     assert "FAILED" in (tmp_path / "report.html").read_text()
@@ -323,15 +329,15 @@ def test_reports_are_written_from_a_folder(tmp_path: Path) -> None:
     assert b"<skipped" in (tmp_path / "junit.xml").read_bytes()
 
 
-def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
+def test_a_verification_links_the_pages_of_its_test_cases(tmp_path: Path) -> None:
     files.write_json(tmp_path / "batch.json", verification())
-    cell = tmp_path / "cells" / "plain"
-    cell.mkdir(parents=True)
+    test_case = tmp_path / "test_cases" / "plain"
+    test_case.mkdir(parents=True)
     batch_report.write(tmp_path)
-    assert 'href="cells' not in (tmp_path / "report.html").read_text()
-    (cell / "report.html").write_text("")
+    assert 'href="test_cases' not in (tmp_path / "report.html").read_text()
+    (test_case / "report.html").write_text("")
     batch_report.write(tmp_path)
-    assert 'href="cells/plain/report.html"' in (tmp_path / "report.html").read_text()
+    assert 'href="test_cases/plain/report.html"' in (tmp_path / "report.html").read_text()
 
 
 @pytest.mark.parametrize(
@@ -342,7 +348,7 @@ def test_a_verification_links_the_pages_of_its_cells(tmp_path: Path) -> None:
         (b'{"name": 3}', "damaged: Expected `str`, got `int` - at `$.name`"),
     ],
 )
-def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None, message: str) -> None:
+def test_a_directory_without_results_is_named(tmp_path: Path, content: bytes | None, message: str) -> None:
     if content is not None:
         (tmp_path / "results.json").write_bytes(content)
     with pytest.raises(DamagedError) as caught:
@@ -356,7 +362,7 @@ def test_a_folder_without_results_is_named(tmp_path: Path, content: bytes | None
 
 def junit_of(verdict: Verdict, *, skipped: str | None = None) -> str:
     result = replace(page(HOSTILE, verdict).result, skipped=skipped)
-    return junit.of_run(summary.summarise(result, folder=None)).decode()
+    return junit.of_run(summary.summarise(result, directory=None)).decode()
 
 
 def test_junit_maps_each_verdict() -> None:
@@ -376,7 +382,7 @@ def test_junit_maps_each_verdict() -> None:
     assert (skipped.tag, skipped.get("message")) == ("skipped", "no disk")
 
 
-def test_junit_of_a_batch_has_a_case_for_each_cell_and_fails_for_each_gap() -> None:
+def test_junit_of_a_batch_has_a_case_for_each_test_case_and_fails_for_each_gap() -> None:
     root = ET.fromstring(junit.of_batch(replace(verification(HOSTILE), command="verify")))
     assert [(suite.get("name"), suite.get("tests"), suite.get("failures")) for suite in root] == [
         ("acked verify", "5", "3"),

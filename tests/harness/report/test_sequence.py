@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.api import Episode, Role, StatusSample, StoryStep
+from harness.api import ExplanationStep, Injection, Role, StatusSample
 from harness.api.events import Waiting
 from harness.errors import UsageError
 from harness.history.history import History, Operation, Outcome
@@ -47,17 +47,17 @@ LOSS = RootCause(
     checker="durability",
     key="durability",
     title="lost",
-    episodes=(4,),
+    injections=(4,),
     operation=7,
     lost="7",
     lost_write=7,
     lost_ns=800 * S,
-    steps=(StoryStep(800 * S, "n3 is elected", decisive=True),),
+    steps=(ExplanationStep(800 * S, "n3 is elected", decisive=True),),
 )
 
 
-def chart_of(folder: Path) -> Chart:
-    recording = Recording(folder)
+def chart_of(directory: Path) -> Chart:
+    recording = Recording(directory)
     return sequence.of(recording, run_analysis.analyse(recording).causes)
 
 
@@ -75,9 +75,9 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A failed run of some hundred operations, most of which have nothing to do with it."""
     for seed in range(20):
         scenario = replace(scenario_file.parse(UNFENCED, "unfenced"), seed=seed)
-        folder = tmp_path_factory.mktemp("recorded")
-        if lifecycle.perform(Recording(folder, scenario)).verdict is Verdict.FAILED:
-            return folder
+        directory = tmp_path_factory.mktemp("recorded")
+        if lifecycle.perform(Recording(directory, scenario)).verdict is Verdict.FAILED:
+            return directory
     raise AssertionError("the planted bug was not found with 20 seeds")
 
 
@@ -131,7 +131,7 @@ def test_an_excerpt_keeps_the_marked_fault_lost_write_and_last_row_before_the_lo
     rows = [
         make_row(number, f"{number}", kind="routine" if number % 3 else "fault") for number in range(1000)
     ]
-    rows[30] = replace(rows[30], episode=4)
+    rows[30] = replace(rows[30], injection=4)
     rows[400], rows[acknowledged] = (replace(rows[at], operation=7) for at in (400, acknowledged))
     kept = [
         row
@@ -165,8 +165,10 @@ def test_every_lost_write_is_labelled_as_lost() -> None:
 
 
 def test_a_fault_is_shown_at_its_start_and_not_when_a_probe_confirmed_it() -> None:
-    (row,) = sequence.fault_rows([Episode(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)])
-    assert (row.at_ns, row.episode) == (S, 4)
+    (row,) = sequence.fault_rows(
+        [Injection(id=4, fault="kill", targets=("n1",), from_ns=S, injected_ns=2 * S)]
+    )
+    assert (row.at_ns, row.injection) == (S, 4)
 
 
 def test_a_system_without_reports_shows_its_changes_of_role() -> None:
@@ -181,7 +183,7 @@ def test_a_system_without_reports_shows_its_changes_of_role() -> None:
     }
 
 
-def test_the_excerpt_of_a_long_run_keeps_the_rows_around_story_steps_and_faults() -> None:
+def test_the_excerpt_of_a_long_run_keeps_the_rows_around_explanation_steps_and_faults() -> None:
     rows = [make_row(number, f"has 1:{number} on disk") for number in range(1000)]
     rows[300] = make_row(300, "pause n1", who=None, kind="fault")
     kept = around(rows, [700 * S], most=40)
@@ -190,12 +192,12 @@ def test_the_excerpt_of_a_long_run_keeps_the_rows_around_story_steps_and_faults(
     assert [row.rows for row in kept if isinstance(row, Gap)] == [294, 380, 286]
 
 
-def test_many_faults_do_not_crowd_out_the_rows_around_story_steps() -> None:
+def test_many_faults_do_not_crowd_out_the_rows_around_explanation_steps() -> None:
     rows = [
         make_row(number, f"{number}", kind="fault" if number % 5 == 0 else "routine")
         for number in range(2000)
     ]
-    rows = [replace(row, episode=number // 10) for number, row in enumerate(rows)]
+    rows = [replace(row, injection=number // 10) for number, row in enumerate(rows)]
     kept = around(rows, [1800 * S, 1900 * S], most=40)
     shown = {row.at_ns // S for row in kept if isinstance(row, Row)}
     assert shown >= {*range(1796, 1805), *range(1896, 1905)}
@@ -353,26 +355,28 @@ def test_the_page_of_a_failed_run_includes_the_sequence_chart(recorded: Path) ->
 
 
 def test_a_page_says_why_it_has_no_sequence_chart(recorded: Path, tmp_path: Path) -> None:
-    folder = tmp_path / "run"
-    shutil.copytree(recorded, folder)
-    saved = msgspec.json.decode((folder / "scenario.json").read_bytes())
+    directory = tmp_path / "run"
+    shutil.copytree(recorded, directory)
+    saved = msgspec.json.decode((directory / "scenario.json").read_bytes())
     for workload, options, message in (
         ("nothere", {}, "no workload is called 'nothere'"),
         ("script", {"passed": 3}, r"scenario.json: passed: unknown option 'passed'"),
     ):
         changed = {**saved, "workload": workload, "workload_options": options}
-        (folder / "scenario.json").write_bytes(msgspec.json.encode(changed))
-        page = run_page.load(Recording(folder))
+        (directory / "scenario.json").write_bytes(msgspec.json.encode(changed))
+        page = run_page.load(Recording(directory))
         assert page.sequence is None
         assert page.sequence_error is not None
         assert message in page.sequence_error
         with pytest.raises(UsageError, match=message):
-            chart_of(folder)
+            chart_of(directory)
 
 
 def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def marks() -> set[Row]:
-        cause = replace(LOSS, episodes=(0,), lost_ns=S, steps=(StoryStep(S, "n3 is elected", decisive=True),))
+        cause = replace(
+            LOSS, injections=(0,), lost_ns=S, steps=(ExplanationStep(S, "n3 is elected", decisive=True),)
+        )
         return {
             row
             for row in sequence.of(Recording(recorded), [cause]).rows
@@ -386,7 +390,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
     assert sum(len(row.marks) for row in expected) == 3
 
 
-def test_the_story_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
+def test_the_explanation_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
     lines = sequence.drawn(sequence.chart_of(recorded)).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)

@@ -1,4 +1,4 @@
-"""One timer serves call after call, and each call has its whole time-out. The loop's time is virtual."""
+"""One timer serves call after call, and each call has its whole timeout. The loop's time is virtual."""
 
 import asyncio
 

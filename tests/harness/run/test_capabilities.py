@@ -1,4 +1,4 @@
-"""A missing ability is described in words, without the names of our classes."""
+"""A missing capability is described in words, without the names of our classes."""
 
 from types import SimpleNamespace
 
@@ -11,7 +11,7 @@ from harness.run.capabilities import feasible, lacking, needed
 from harness.scenario.scenario import FaultStep
 
 
-class NoAbilities:
+class NoCapabilities:
     """Machines and a system that can do nothing."""
 
     backend = "paper"
@@ -24,17 +24,17 @@ class NoAbilities:
 
 
 @pytest.mark.parametrize("name", plugins.installed("acked.faults"))
-def test_missing_abilities_of_a_fault_are_described_without_class_names(name: str) -> None:
+def test_missing_capabilities_of_a_fault_are_described_without_class_names(name: str) -> None:
     required = {"operate": {"method": "drain"}, "failover-command": {"command": ["true"]}}
     fault = plugins.load(Fault, name)(required.get(name, {}))
-    unable = NoAbilities()
+    unable = NoCapabilities()
     why = lacking([(FaultStep(fault=name, at_s=0), fault)], cluster=unable, system=unable)
     if name == "operate":  # it needs only the method that the scenario names
         assert why is None
         return
     assert why is not None
     assert why.startswith((f"{name} needs machines ", f"{name} needs a network ", f"{name} needs a system "))
-    assert "the ability" not in why
+    assert "the capability" not in why
     what = (
         "they have no plug" if capabilities.PowerControl in fault.needs else "neither the paper machines nor"
     )
@@ -45,12 +45,12 @@ def test_an_unavailable_fault_is_replaced_by_its_fallback() -> None:
     step = FaultStep(fault="power-cut", otherwise="kill", target="n1", at_s=1.5, bind="dead")
     wish = (step, plugins.load(Fault, "power-cut")({}))
     plain = (FaultStep(fault="power-cut", at_s=2), wish[1])
-    unable = NoAbilities()
+    unable = NoCapabilities()
     (changed, fault), untouched = feasible([wish, plain], cluster=unable, system=unable)
     assert changed == FaultStep(fault="kill", target="n1", at_s=1.5, bind="dead")
     assert type(fault) is plugins.load(Fault, "kill")
     assert untouched == plain
-    able = NoAbilities()
+    able = NoCapabilities()
     able.missing = {}
     able.machines = {"n1": SimpleNamespace(cut_power=str, restore_power=str, powered=str)}
     assert feasible([wish], cluster=able, system=able) == (wish,)
@@ -67,14 +67,14 @@ def test_an_unavailable_fault_is_replaced_by_its_fallback() -> None:
 def test_only_machines_on_which_the_system_runs_are_advised(
     advised: list[str], simulated: bool, advice: str
 ) -> None:
-    cluster = NoAbilities()
+    cluster = NoCapabilities()
     cluster.missing = {"PowerControl": Elsewhere("they have no plug", advised)}
-    system = SimpleNamespace(name="idea", simulated_program="idea") if simulated else NoAbilities()
+    system = SimpleNamespace(name="idea", simulated_program="idea") if simulated else NoCapabilities()
     plan = [(FaultStep(fault="power-cut", at_s=0), plugins.load(Fault, "power-cut")({}))]
     assert str(lacking(plan, cluster=cluster, system=system)).endswith(f"they have no plug{advice}")
 
 
-def test_a_plan_needs_the_abilities_of_its_fallbacks_too() -> None:
+def test_a_plan_needs_the_capabilities_of_its_fallbacks_too() -> None:
     step = FaultStep(fault="pause", otherwise="slow-disk", at_s=0)
     plan = [(step, plugins.load(Fault, "pause")({}))]
-    assert needed(plan, NoAbilities()) == {capabilities.Pausable, capabilities.FaultyDisk}
+    assert needed(plan, NoCapabilities()) == {capabilities.Pausable, capabilities.FaultyDisk}

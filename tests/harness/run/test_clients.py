@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.api.generator import BLOCKED, Context, Source, Step, rate, time_limit
 from harness.api.observer import Observer
-from harness.errors import FolderError, OperationFailed, UsageError
+from harness.errors import DirectoryError, OperationFailed, UsageError
 from harness.history.history import Invocation, Operation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
@@ -229,7 +229,7 @@ def test_a_full_disk_ends_the_run(tmp_path: Path) -> None:
             )
             await asyncio.wait_for(ClientRunner(always_call, run=context, workers=4).run(), 20)
 
-    with pytest.raises(FolderError, match="No space left"):
+    with pytest.raises(DirectoryError, match="No space left"):
         asyncio.run(main())
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from harness.api.contract import Mode
 from harness.api.events import Applied, Elected
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import FaultTally
@@ -21,18 +21,18 @@ pytestmark = pytest.mark.slow
 SECOND = 1_000_000_000
 
 
-def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> Recording:
+def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> Recording:
     """Run the steps. Without their waits the run would end after three seconds."""
     scenario = Scenario(
         name="x", mode=mode, backend="sim", rate=40, time_limit_s=3, faults=steps, settings=settings
     )
-    recording = Recording(folder, scenario)
+    recording = Recording(directory, scenario)
     assert lifecycle.perform(recording).verdict is Verdict.PASSED
     return recording
 
 
-def in_order(recording: Recording) -> list[Episode]:
-    return sorted(recording.episodes, key=lambda episode: episode.id)
+def in_order(recording: Recording) -> list[Injection]:
+    return sorted(recording.injections, key=lambda injection: injection.id)
 
 
 def test_each_fault_lasts_until_its_primary_has_a_successor_and_the_clients_work_on(tmp_path: Path) -> None:
@@ -42,10 +42,10 @@ def test_each_fault_lasts_until_its_primary_has_a_successor_and_the_clients_work
     )
     recording = simulate(tmp_path, *steps)
     elections = [event for event in recording.reports.events if isinstance(event, Elected)][1:]
-    for episode, election in zip(in_order(recording), elections, strict=True):
-        assert episode.injected_ns < election.at_ns < episode.healing_ns
-        assert (election.node,) != episode.targets and not episode.detail
-    assert recording.state.stopped_ns > episode.until_ns
+    for injection, election in zip(in_order(recording), elections, strict=True):
+        assert injection.injected_ns < election.at_ns < injection.healing_ns
+        assert (election.node,) != injection.targets and not injection.detail
+    assert recording.state.stopped_ns > injection.until_ns
 
 
 def test_a_step_that_waits_holds_back_the_heal_of_an_earlier_one(tmp_path: Path) -> None:
@@ -106,5 +106,5 @@ def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Pa
      faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}
     """
     result = lifecycle.perform(Recording(tmp_path, scenario_file.parse(text, "x")))
-    assert result.episodes[1].idle
+    assert result.injections[1].idle
     assert (result.verdict, result.faults) == (Verdict.PASSED, FaultTally(proved=1))

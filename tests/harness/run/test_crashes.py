@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.analysis import run_analysis
 from harness.analysis.preconditions import judge
-from harness.api.machine import MACHINE, Death, Machine, describe_deaths
+from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.workload import RESERVED
 from harness.history.history import Reply
 from harness.history.record import summary
@@ -20,35 +20,39 @@ from harness.verdict import Verdict, exit_code
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem, open_run
 
-DEATH = Death(
+UNEXPECTED_EXIT = UnexpectedExit(
     node="n2", process="store", at_ns=5_000, status=65, last_line="wrong checksum", log="logs/n2/store.log"
 )
 WORDS = "store on n2 exited with status 65: wrong checksum (logs/n2/store.log)"
 
 
 @pytest.mark.parametrize(
-    ("death", "words"),
+    ("unexpected_exit", "words"),
     [
-        (DEATH, WORDS),
-        (Death(node="n1", process="x", at_ns=0, status=-9), "x on n1 was killed by SIGKILL"),
-        (Death(node="n1", process="x", at_ns=0, status=-40), "x on n1 was killed by signal 40"),
+        (UNEXPECTED_EXIT, WORDS),
+        (UnexpectedExit(node="n1", process="x", at_ns=0, status=-9), "x on n1 was killed by SIGKILL"),
+        (UnexpectedExit(node="n1", process="x", at_ns=0, status=-40), "x on n1 was killed by signal 40"),
         (
-            Death(node="n1", process=MACHINE, at_ns=0, status=-9, last_line="OSError"),
+            UnexpectedExit(node="n1", process=MACHINE, at_ns=0, status=-9, last_line="OSError"),
             "the machine n1 is gone, with all that ran on it: OSError",
         ),
     ],
 )
-def test_a_death_is_described_by_its_exit_status_or_signal(death: Death, words: str) -> None:
-    assert death.description == words
+def test_a_unexpected_exit_is_described_by_its_exit_status_or_signal(
+    unexpected_exit: UnexpectedExit, words: str
+) -> None:
+    assert unexpected_exit.description == words
 
 
-def test_a_death_is_signalled_and_its_time_counts_from_the_origin(tmp_path: Path) -> None:
+def test_a_unexpected_exit_is_signalled_and_its_time_counts_from_the_origin(tmp_path: Path) -> None:
     with Spool(threaded=False) as spool:
         run = open_run(spool, tmp_path, FakeSystem())
         assert not run.died.is_set()
-        run.cluster.config.on_death(replace(DEATH, at_ns=run.clock.origin.monotonic_ns + 3_000))
+        run.cluster.config.on_unexpected_exit(
+            replace(UNEXPECTED_EXIT, at_ns=run.clock.origin.monotonic_ns + 3_000)
+        )
     assert run.died.is_set()
-    assert [death.at_ns for death in run.state.deaths] == [3_000]
+    assert [unexpected_exit.at_ns for unexpected_exit in run.state.unexpected_exits] == [3_000]
 
 
 class DyingSystem(FakeSystem):
@@ -58,7 +62,7 @@ class DyingSystem(FakeSystem):
         await super().start(machine)
         if machine.name == "n2":
             self.primary_rules = False
-            machine._config.on_death(DEATH)  # type: ignore[attr-defined]
+            machine._config.on_unexpected_exit(UNEXPECTED_EXIT)  # type: ignore[attr-defined]
 
 
 def test_a_node_that_dies_at_its_start_ends_the_run_at_once(tmp_path: Path) -> None:
@@ -71,39 +75,45 @@ def test_a_node_that_dies_at_its_start_ends_the_run_at_once(tmp_path: Path) -> N
     assert exit_code(result.verdict) == 3
     assert result.error is not None
     assert result.error.startswith(f"fake did not come up: {WORDS}; logs: {tmp_path}")
-    assert [death.node for death in result.deaths] == ["n2"]
+    assert [unexpected_exit.node for unexpected_exit in result.unexpected_exits] == ["n2"]
 
 
-def test_a_death_during_the_run_is_reported_and_does_not_change_the_verdict(tmp_path: Path) -> None:
+def test_a_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_verdict(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
 
     async def die(client: Any, value: int) -> Reply | None:
         if value == RESERVED + 10:  # some way into the clients' own writes
-            fake.cluster.config.on_death(DEATH)  # type: ignore[misc]
+            fake.cluster.config.on_unexpected_exit(UNEXPECTED_EXIT)  # type: ignore[misc]
         return None
 
     fake.system.before_append = die  # type: ignore[assignment]
     result = fake.execute()
     assert result.verdict is Verdict.PASSED, result
-    (death,) = result.deaths
-    assert death.description == WORDS
-    line = describe_deaths(result.deaths)[0]
+    (unexpected_exit,) = result.unexpected_exits
+    assert unexpected_exit.description == WORDS
+    line = describe_unexpected_exits(result.unexpected_exits)[0]
     assert line.endswith(WORDS)
     assert f"  died: {line}" in list(summary_text.lines(result))
-    assert summary.summarise(result, folder=None).deaths == result.deaths
+    assert summary.summarise(result, directory=None).unexpected_exits == result.unexpected_exits
     assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
     again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
-    assert again.deaths == result.deaths, "it is on record"
+    assert again.unexpected_exits == result.unexpected_exits, "it is on record"
 
 
 @pytest.mark.parametrize(
     "went",
     [
-        RunState(started_ns=1, stopped_ns=9, recovered=False, deaths=(DEATH,)),
-        RunState(started_ns=1, stopped_ns=9, recovered=True, unsettled="n2 did not answer", deaths=(DEATH,)),
+        RunState(started_ns=1, stopped_ns=9, recovered=False, unexpected_exits=(UNEXPECTED_EXIT,)),
+        RunState(
+            started_ns=1,
+            stopped_ns=9,
+            recovered=True,
+            unsettled="n2 did not answer",
+            unexpected_exits=(UNEXPECTED_EXIT,),
+        ),
     ],
 )
-def test_a_failed_recovery_lists_the_deaths(went: RunState) -> None:
+def test_a_failed_recovery_lists_the_unexpected_exits(went: RunState) -> None:
     result = judge(went, [], acknowledged=5, planned=0)
     (finding,) = result.findings
     assert finding.verdict is Verdict.INCONCLUSIVE

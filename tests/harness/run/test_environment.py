@@ -51,7 +51,7 @@ def test_a_client_program_gets_only_what_it_is_given(monkeypatch: pytest.MonkeyP
 
     variables, home = asyncio.run(main())
     assert sorted(variables) == ["GIVEN", "HOME", "LANG", "PATH"]
-    assert home == [f".{Path(variables['HOME']).name}"], "only the marker of a temporary folder"
+    assert home == [f".{Path(variables['HOME']).name}"], "only the marker of a temporary directory"
     assert not Path(variables["HOME"]).exists()
 
 

@@ -6,14 +6,14 @@ import pytest
 from harness.api.fault import World
 from harness.api.machine import ClusterConfig, Machine
 from harness.errors import HarnessError, NodeError
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from tests.support.fakes.store import FakeCluster, FakeMachine, FakeSystem
 
 
-def world_of(system: FakeSystem) -> RunWorld:
-    cluster = FakeCluster(ClusterConfig(names=system.nodes, folder=Path("/nowhere")))
+def world_of(system: FakeSystem) -> FaultCoordinator:
+    cluster = FakeCluster(ClusterConfig(names=system.nodes, directory=Path("/nowhere")))
     system.machines = cluster.machines
-    return RunWorld(cluster=cluster, system=system)
+    return FaultCoordinator(cluster=cluster, system=system)
 
 
 def test_only_the_last_release_starts_the_system() -> None:
@@ -54,7 +54,7 @@ def test_a_machine_without_power_is_not_started() -> None:
     async def main() -> None:
         system = FakeSystem()
         world = world_of(system)
-        machine = Plugged("n1", ClusterConfig(names=("n1",), folder=Path("/nowhere")))
+        machine = Plugged("n1", ClusterConfig(names=("n1",), directory=Path("/nowhere")))
         world.cluster.machines["n1"] = machine  # type: ignore[index]
         await world.hold("n1")
         await world.hold("n1")

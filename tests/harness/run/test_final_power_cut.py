@@ -22,17 +22,17 @@ CUT = Scenario(
 )
 
 
-def simulate(folder: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
+def simulate(directory: Path, mode: Mode, *faults: FaultStep, cut: bool = True, **settings: Any) -> RunResult:
     scenario = replace(CUT, mode=mode, settings=settings, faults=faults, final_power_cut=cut)
-    folder.mkdir(exist_ok=True)
-    return lifecycle.perform(Recording(folder, scenario))
+    directory.mkdir(exist_ok=True)
+    return lifecycle.perform(Recording(directory, scenario))
 
 
 @pytest.mark.parametrize("mode", Mode)
 def test_a_correct_store_passes_after_the_cut(mode: Mode, tmp_path: Path) -> None:
     result = simulate(tmp_path, mode)
     assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.PASSED, 0, None, 1)
-    assert [(each.fault, each.targets) for each in result.episodes] == [("power-cut", ("n1", "n2", "n3"))]
+    assert [(each.fault, each.targets) for each in result.injections] == [("power-cut", ("n1", "n2", "n3"))]
     assert result.clients_s < 1.1
     assert analyse(Recording(tmp_path)).checks == result.checks
 
@@ -46,12 +46,12 @@ def test_no_cut_mends_what_the_first_recovery_has_shown(tmp_path: Path) -> None:
     away = FaultStep(fault="kill", target="replica", at_s=0.2, for_s=0.5)
     result = simulate(tmp_path, Mode.SYNC, away, bug="never-leave-degraded", degrade_after_ms=100)
     assert [cause.key for cause in result.causes] == ["liveness/protection-returns"]
-    assert [each.fault for each in result.episodes] == ["kill"]
+    assert [each.fault for each in result.injections] == ["kill"]
 
 
 def test_the_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
     result = simulate(tmp_path, Mode.QUORUM, FaultStep(fault="disk-loss", target="primary+holder", at_s=0.5))
-    assert [each.fault for each in result.episodes] == ["disk-loss", "promote", "power-cut"]
+    assert [each.fault for each in result.injections] == ["disk-loss", "promote", "power-cut"]
     assert result.verdict is Verdict.PASSED
 
 
@@ -72,7 +72,7 @@ def test_a_run_does_not_pass_without_its_cut(tmp_path: Path, monkeypatch: pytest
 def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) -> None:
     recording = Recording(tmp_path, replace(CUT, seed=seed, expect={"failover": "none"}))
     result = lifecycle.perform(recording)
-    assert recording.state and recording.state.survivor != recording.state.first_primary
+    assert recording.state and recording.state.final_primary != recording.state.first_primary
     assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
 
 
@@ -93,7 +93,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
 ) -> None:
     faults = (FaultStep(fault="disk-loss", target="primary", at_s=0.5), *more)
     run = black_box.simulate(replace(CUT, mode=Mode.ASYNC, faults=faults, settings={"failover": failover}))
-    old = {each for op in run.history.until(run.episodes[0].from_ns) for each in run.workload.writes(op)}
+    old = {each for op in run.history.until(run.injections[0].from_ns) for each in run.workload.writes(op)}
     history = History.of(
         replace(
             op,
@@ -107,7 +107,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
         for op in run.history
     )
     result = Durability().check(black_box.blinded(replace(run, history=history), named=True))
-    assert result.figures["lost"] and result.verdict is verdict
+    assert result.statistics["lost"] and result.verdict is verdict
 
 
 def test_no_cut_follows_an_interrupt_during_the_first_judging(
@@ -116,4 +116,4 @@ def test_no_cut_follows_an_interrupt_during_the_first_judging(
     state = lifecycle._completed_state
     monkeypatch.setattr(lifecycle, "_completed_state", lambda run: run.interrupts.stop.set() or state(run))
     result = simulate(tmp_path, Mode.QUORUM)
-    assert (result.verdict, result.episodes, result.interrupted) == (Verdict.INCONCLUSIVE, (), True)
+    assert (result.verdict, result.injections, result.interrupted) == (Verdict.INCONCLUSIVE, (), True)

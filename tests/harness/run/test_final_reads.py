@@ -56,21 +56,21 @@ def without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(final_reads, "PAUSE_S", 0.0)
 
 
-def run_with_kill(folder: Path, system: KeyLosingSystem) -> tuple[FakeRun, RunResult]:
-    fake = FakeRun(folder, KILL)
+def run_with_kill(directory: Path, system: KeyLosingSystem) -> tuple[FakeRun, RunResult]:
+    fake = FakeRun(directory, KILL)
     fake.system = system
     return fake, fake.execute()
 
 
-def final(folder: Path, node: str) -> list[Operation]:
-    return [op for op in read_recorded(folder / "history.jsonl") if op.f == "peek" and op.node == node]
+def final(directory: Path, node: str) -> list[Operation]:
+    return [op for op in read_recorded(directory / "history.jsonl") if op.f == "peek" and op.node == node]
 
 
 def test_a_table_that_is_gone_loses_every_write(tmp_path: Path) -> None:
     _, result = run_with_kill(tmp_path, KeyLosingSystem(table=True))
     went = run_state.read(tmp_path)
     assert went is not None
-    assert (went.recovered, went.survivor) == (False, "n1")
+    assert (went.recovered, went.final_primary) == (False, "n1")
     assert result.verdict is Verdict.FAILED
     assert result.lost == result.acknowledged == result.looked_for > 0
     answered = [op for op in final(tmp_path, "n1") if op.outcome is Outcome.OK]

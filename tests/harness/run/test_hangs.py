@@ -65,7 +65,7 @@ class SilentReplica(FakeSystem):
 
 
 @pytest.mark.parametrize(
-    ("how", "proof"),
+    ("how", "evidence"),
     [
         ({"readable": True, "until_killed": True}, "a new client can read that node"),
         ({}, "Acked has killed the server"),
@@ -73,11 +73,11 @@ class SilentReplica(FakeSystem):
     ],
 )
 def test_a_silence_counts_against_the_system_only_if_the_server_causes_it(
-    fake: FakeRun, how: dict[str, Any], proof: str | None
+    fake: FakeRun, how: dict[str, Any], evidence: str | None
 ) -> None:
     fake.system = SilentReplica()
     vars(fake.system).update(how)
-    error, state = fake.execute().error, run_state.read(fake.folder)
+    error, state = fake.execute().error, run_state.read(fake.directory)
     assert state is not None
-    assert (False in (state.recovered, state.settled)) is (proof is None)
-    assert proof in str(error) if proof else error is None
+    assert (False in (state.recovered, state.settled)) is (evidence is None)
+    assert evidence in str(error) if evidence else error is None

@@ -39,13 +39,13 @@ class Interrupter(Observer):
                 self.interrupts.receive()
 
 
-def verdicts(folder, text, phase=None, after_s=0, signals=1):
+def verdicts(directory, text, phase=None, after_s=0, signals=1):
     """Return the verdicts of the run and of a later `acked check`."""
     user = Interrupter(phase, after_s, signals)
-    recording = Recording(folder, scenario_file.parse(COMMON + text, "s.yaml"))
+    recording = Recording(directory, scenario_file.parse(COMMON + text, "s.yaml"))
     result = lifecycle.perform(recording, interrupts=user.interrupts, observer=user)
     assert user.interrupts.stop.is_set() is bool(phase)
-    return {result.verdict, analyse(Recording(folder)).verdict}
+    return {result.verdict, analyse(Recording(directory)).verdict}
 
 
 @pytest.mark.parametrize("signals", [1, 2])

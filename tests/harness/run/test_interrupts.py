@@ -49,19 +49,19 @@ def test_the_first_signal_stops_and_the_second_aborts(
 @LOOPS
 def test_only_the_second_signal_breaks_into_blocking_code(loop_factory: LoopFactory) -> None:
     async def main() -> list[str]:
-        story: list[str] = []
+        explanation: list[str] = []
         interrupts = Interrupts()
         with received_by(interrupts.notice):
             try:
                 with interrupts.blocking():
                     kill()
-                    story.append("went on")
+                    explanation.append("went on")
                     kill(signal.SIGTERM)
-                    story.append("must not be reached")
+                    explanation.append("must not be reached")
             except KeyboardInterrupt:
-                story.append("broken off")
+                explanation.append("broken off")
             await asyncio.wait_for(interrupts.abort.wait(), 10)
-        return story
+        return explanation
 
     with asyncio.Runner(loop_factory=loop_factory) as runner:
         assert runner.run(main()) == ["went on", "broken off"]
@@ -85,14 +85,14 @@ def test_a_signal_in_blocking_code_counts_once(loop_factory: LoopFactory) -> Non
 
 
 def test_unless_cancels_the_work_when_its_condition_completes() -> None:
-    story: list[str] = []
+    explanation: list[str] = []
 
     async def work(event: asyncio.Event) -> str:
-        story.append("began")
+        explanation.append("began")
         try:
             await event.wait()
         except asyncio.CancelledError:
-            story.append("cancelled")
+            explanation.append("cancelled")
             raise
         return "done"
 
@@ -107,7 +107,7 @@ def test_unless_cancels_the_work_when_its_condition_completes() -> None:
             await unless(cue.wait(), work(asyncio.Event()))
 
     asyncio.run(main())
-    assert story == ["began", "began", "cancelled"]
+    assert explanation == ["began", "began", "cancelled"]
 
 
 def test_unless_raises_the_error_of_the_work() -> None:

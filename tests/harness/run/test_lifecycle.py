@@ -17,7 +17,7 @@ from harness.api.contract import Contract, Failover, contract_for
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
-from harness.errors import DamagedError, FolderError, MissingError, NodeError, UsageError
+from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
 from harness.history.history import Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record import run_state
@@ -61,9 +61,9 @@ def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Pa
     assert [check.checker for check in result.checks] == ["soundness", "survival"]
     assert result.latency.p50 is not None
     assert result.latency.p50 > 0
-    (episode,) = result.episodes
-    assert episode.injection_proven
-    assert episode.heal_proven
+    (injection,) = result.injections
+    assert injection.injection_proven
+    assert injection.heal_proven
     assert fake.kept() == result
     assert watch.phases == ["up", "start", "run", "heal", "recover", "read", "logs", "judge", "down"]
     assert set(result.seconds) == set(watch.phases)
@@ -77,7 +77,11 @@ def test_the_record_can_be_judged_again(tmp_path: Path) -> None:
     result = fake.execute()
     again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.FAILED
-    assert (again.verdict, again.checks, again.episodes) == (result.verdict, result.checks, result.episodes)
+    assert (again.verdict, again.checks, again.injections) == (
+        result.verdict,
+        result.checks,
+        result.injections,
+    )
 
 
 def test_final_reads_ask_every_node_for_everything(tmp_path: Path) -> None:
@@ -85,7 +89,7 @@ def test_final_reads_ask_every_node_for_everything(tmp_path: Path) -> None:
     fake.execute()
     went = run_state.read(tmp_path)
     assert went is not None
-    assert (went.recovered, went.survivor) == (True, "n1")
+    assert (went.recovered, went.final_primary) == (True, "n1")
     seen: dict[str, set[Any]] = {node: set() for node in fake.system.nodes}
     written = set()
     for operation in read_recorded(tmp_path / "history.jsonl"):
@@ -109,13 +113,13 @@ def test_a_lost_write_is_a_violation(tmp_path: Path) -> None:
 def test_recovery_is_a_recorded_write_after_the_last_heal(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="all", at_s=0.05))
     result = fake.execute()
-    (episode,) = result.episodes
+    (injection,) = result.injections
     last = [
         op
         for op in read_recorded(tmp_path / "history.jsonl")
         if op.f == "append" and op.process < 0 and op.outcome is Outcome.OK
     ][-1]
-    assert last.call_ns >= (episode.until_ns or 0) > 0
+    assert last.call_ns >= (injection.until_ns or 0) > 0
     assert (last.return_ns or 0) > 0
 
 
@@ -142,7 +146,7 @@ def test_a_failover_counts_if_the_final_reads_come_from_the_new_primary(
     went = run_state.read(tmp_path)
     assert went is not None
     assert (went.first_primary, went.last_primary) == ("n1", "n2")
-    assert went.survivor == ("n2" if failovers else "n1")
+    assert went.final_primary == ("n2" if failovers else "n1")
 
 
 @pytest.mark.parametrize(("for_s", "writes"), [(0.05, 1), (None, 2)])
@@ -159,11 +163,11 @@ def test_one_more_write_follows_the_return_of_a_node_that_was_down_until_the_cli
 
 def test_the_same_seed_gives_the_same_calls(tmp_path: Path) -> None:
     def calls(name: str) -> list[Any]:
-        folder = tmp_path / name
-        folder.mkdir()
-        fake = FakeRun(folder, clients=1, rate=0.0)
+        directory = tmp_path / name
+        directory.mkdir()
+        fake = FakeRun(directory, clients=1, rate=0.0)
         fake.execute()
-        history = read_recorded(folder / "history.jsonl")
+        history = read_recorded(directory / "history.jsonl")
         return [(op.f, op.args) for op in history if op.process >= 0][:20]
 
     assert calls("one") == calls("two")
@@ -203,7 +207,7 @@ def test_a_run_with_truncated_evidence_is_still_judged_and_warns(tmp_path: Path)
     assert again.verdict is Verdict.PASSED
 
 
-def test_a_run_is_skipped_if_the_machines_lack_an_ability(tmp_path: Path) -> None:
+def test_a_run_is_skipped_if_the_machines_lack_an_capability(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, FaultStep(fault="power-cut", target="n1", at_s=0.0), KILL)
     fake.faults[0].needs = (PowerControl,)
     result = fake.execute()
@@ -220,10 +224,10 @@ class Flies:
     pass
 
 
-def test_a_skip_names_the_missing_ability_the_machines_and_the_system(tmp_path: Path) -> None:
+def test_a_skip_names_the_missing_capability_the_machines_and_the_system(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.faults[0].needs = (Flies,)
-    missing = "kill needs the ability Flies, but neither the fake machines nor the system fake can do that"
+    missing = "kill needs the capability Flies, but neither the fake machines nor the system fake can do that"
     assert fake.execute().skipped == missing
 
 
@@ -257,7 +261,7 @@ def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Pa
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=60))
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.episodes[0].error == "the run ended before it was due"
+    assert result.injections[0].error == "the run ended before it was due"
 
 
 @pytest.mark.parametrize("patience_s", [0.0, 30.0])
@@ -274,13 +278,15 @@ def test_clients_continue_until_a_late_fault_has_struck(tmp_path: Path, patience
 
     fake.beside = slowly
     result = fake.execute()
-    (episode,) = result.episodes
+    (injection,) = result.injections
     assert result.verdict is Verdict.PASSED, fake.found(result)
     went = run_state.read(tmp_path)
-    assert went is not None and went.stopped_ns is not None and episode.injected_ns is not None
-    assert went.stopped_ns >= episode.injected_ns
+    assert went is not None and went.stopped_ns is not None and injection.injected_ns is not None
+    assert went.stopped_ns >= injection.injected_ns
     if patience_s:  # the scenario's time stood still, so the fault lasts, and the clients work after its heal
-        assert episode.injected_ns + 90_000_000 <= episode.healing_ns <= episode.until_ns < went.stopped_ns
+        assert (
+            injection.injected_ns + 90_000_000 <= injection.healing_ns <= injection.until_ns < went.stopped_ns
+        )
 
 
 def test_a_run_without_an_acknowledged_write_is_inconclusive(tmp_path: Path) -> None:
@@ -563,10 +569,10 @@ def test_the_second_interrupt_heals_and_stops(tmp_path: Path) -> None:
     assert fake.faults[0].heals >= 1
     assert fake.cluster.machines["n2"].running
     assert fake.cluster.downs == 1
-    (episode,) = run_analysis.analyse(
+    (injection,) = run_analysis.analyse(
         Recording(tmp_path, system=fake.system, workload=fake.workload)
-    ).episodes  # type: ignore[arg-type]
-    assert episode.heal_proven
+    ).injections  # type: ignore[arg-type]
+    assert injection.heal_proven
 
 
 def test_two_interrupts_abort_the_checkers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -695,7 +701,7 @@ def test_a_run_whose_state_cannot_be_saved_is_judged_and_is_an_error(
 
     def full(path: Path, data: bytes) -> None:
         if path.name == "course.json":
-            raise FolderError(f"{path}: {os.strerror(errno.ENOSPC)}")
+            raise DirectoryError(f"{path}: {os.strerror(errno.ENOSPC)}")
         write(path, data)
 
     monkeypatch.setattr(files, "write", full)
@@ -755,8 +761,8 @@ def test_a_truncated_history_is_judged_with_a_warning(tmp_path: Path) -> None:
         run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
 
 
-def test_judging_refuses_a_folder_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=r"not the folder of a run: there is no scenario.json in it"):
+def test_judging_refuses_a_directory_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"not the directory of a run: there is no scenario.json in it"):
         run_analysis.analyse(Recording(tmp_path))
     fake = FakeRun(tmp_path)
     fake.execute()
@@ -768,7 +774,7 @@ def test_judging_refuses_a_folder_without_a_run_and_a_damaged_run(tmp_path: Path
         (tmp_path / name).write_bytes(whole)
 
 
-def test_an_ability_found_missing_after_startup_skips_the_run(tmp_path: Path) -> None:
+def test_an_capability_found_missing_after_startup_skips_the_run(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.faults[0].needs = (Killable,)
 
@@ -831,8 +837,8 @@ class Incomparable(Promotable):
         return None
 
 
-def without_a_primary(folder: Path, system: FakeSystem, **changes: Any) -> tuple[FakeRun, RunResult]:
-    fake = FakeRun(folder, KILL, **changes)
+def without_a_primary(directory: Path, system: FakeSystem, **changes: Any) -> tuple[FakeRun, RunResult]:
+    fake = FakeRun(directory, KILL, **changes)
     fake.system = system
     fake.observer = PhaseHook("recover", lambda: setattr(system, "primary_rules", False))
     return fake, fake.execute()
@@ -841,8 +847,8 @@ def without_a_primary(folder: Path, system: FakeSystem, **changes: Any) -> tuple
 def test_an_operator_promotes_a_node_if_the_nodes_can_be_compared(tmp_path: Path) -> None:
     fake, result = without_a_primary(tmp_path, Comparable())
     assert result.verdict is Verdict.PASSED, fake.found(result)
-    assert [episode.compared for episode in result.episodes] == [(), ("n1", "n2", "n3")]
-    assert result.episodes[-1].targets == ("n1",)
+    assert [injection.compared for injection in result.injections] == [(), ("n1", "n2", "n3")]
+    assert result.injections[-1].targets == ("n1",)
 
 
 @pytest.mark.parametrize("kind", [Promotable, Incomparable])
@@ -850,13 +856,13 @@ def test_no_node_is_promoted_if_the_nodes_cannot_be_compared(tmp_path: Path, kin
     fake, result = without_a_primary(tmp_path, kind())
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the system did not recover" in fake.found(result)
-    assert len(result.episodes) == 1
+    assert len(result.injections) == 1
     assert ("can't be compared" in str(result.checks)) is (kind is Incomparable)
 
 
 def test_no_node_is_promoted_if_the_scenario_expects_no_recovery(tmp_path: Path) -> None:
     _, result = without_a_primary(tmp_path, Comparable(), expect={"recovered": "no"})
-    assert len(result.episodes) == 1
+    assert len(result.injections) == 1
 
 
 @pytest.mark.parametrize("error", [KeyError("lag"), AssertionError()])

@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 
 from harness.api.fault import World
-from harness.api.injection import Effect, Episode, Proof, idle
+from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.machine import ClusterConfig
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus
 from harness.errors import DamagedError, NodeError
 from harness.history.history import Clock, Origin
 from harness.history.record import recording
-from harness.history.record.recording import EpisodeLog
+from harness.history.record.recording import InjectionLog
 from harness.history.recorder import Spool
 from harness.masking import Mask
 from harness.randomness import Draws
 from harness.run import targets
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.nemesis import FaultSchedule
 from harness.run.targets import ResolvedTargets, Suits, Targets
 from harness.scenario.scenario import Condition, FaultStep
@@ -36,19 +36,19 @@ class FakeSchedule:
     """A schedule on a running fake cluster."""
 
     def __init__(
-        self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, folder: Path, patience_s: float = 0.0
+        self, plan: list[tuple[FaultStep, KillFault]], spool: Spool, directory: Path, patience_s: float = 0.0
     ) -> None:
         self.system = FakeSystem()
-        self.cluster = FakeCluster(ClusterConfig(names=self.system.nodes, folder=folder))
+        self.cluster = FakeCluster(ClusterConfig(names=self.system.nodes, directory=directory))
         self.system.machines = self.cluster.machines
         for machine in self.cluster.machines.values():
             machine.running = True
         self.clock = Clock(Origin.now())
-        self.log = EpisodeLog(spool.open(folder / "episodes.jsonl"), Observer(), Mask())
+        self.log = InjectionLog(spool.open(directory / "injections.jsonl"), Observer(), Mask())
         self.targets = Targets(self.system, self.system.nodes, primary="n1")
         self.schedule = FaultSchedule(
             plan,
-            world=RunWorld(cluster=self.cluster, system=self.system),
+            world=FaultCoordinator(cluster=self.cluster, system=self.system),
             targets=self.targets,
             clock=self.clock,
             log=self.log,
@@ -66,33 +66,33 @@ class FakeSchedule:
 
 def run_schedule(
     plan: list[tuple[FaultStep, KillFault]],
-    folder: Path,
+    directory: Path,
     steer: Callable[[FakeSchedule], Awaitable[None]],
     *,
     patience_s: float = 0.0,
-) -> tuple[Episode, ...]:
-    """Run the schedule and return the episodes, which must be on disk as they are in memory."""
+) -> tuple[Injection, ...]:
+    """Run the schedule and return the injections, which must be on disk as they are in memory."""
 
-    async def main() -> tuple[Episode, ...]:
+    async def main() -> tuple[Injection, ...]:
         with Spool() as spool:
-            fake = FakeSchedule(plan, spool, folder, patience_s)
+            fake = FakeSchedule(plan, spool, directory, patience_s)
             fake.schedule.start(fake.clock.now_ns())
             async with asyncio.timeout(30):
                 await steer(fake)
-            return fake.log.episodes
+            return fake.log.injections
 
-    episodes = asyncio.run(main())
-    assert recording.read_episodes(folder / "episodes.jsonl") == episodes
-    return episodes
+    injections = asyncio.run(main())
+    assert recording.read_injections(directory / "injections.jsonl") == injections
+    return injections
 
 
 async def to_the_end(fake: FakeSchedule) -> None:
     await fake.until(
         lambda: (
-            all(episode.until_ns or episode.error for episode in fake.log.episodes)
-            and len(fake.log.episodes) == len(fake.schedule.plan)
+            all(injection.until_ns or injection.error for injection in fake.log.injections)
+            and len(fake.log.injections) == len(fake.schedule.plan)
         ),
-        "all episodes to end",
+        "all injections to end",
     )
     await fake.schedule.heal_all()
 
@@ -111,37 +111,37 @@ def test_the_end_of_the_run_ends_every_wait_for_a_condition(tmp_path: Path) -> N
 def test_a_promotion_ends_at_once(tmp_path: Path) -> None:
     fault = KillFault()
     fault.effects = (Effect.PROMOTED,)
-    (episode,) = run_schedule([(step(), fault)], tmp_path, to_the_end)
-    assert episode.heal_proven, "without for_s, any other fault lasts until the end of the run"
+    (injection,) = run_schedule([(step(), fault)], tmp_path, to_the_end)
+    assert injection.heal_proven, "without for_s, any other fault lasts until the end of the run"
 
 
 def test_a_node_that_a_proof_shows_as_struck_becomes_a_target(tmp_path: Path) -> None:
     class Spreading(KillFault):
-        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
-            return (Proof(what="n3 is gone, too", shown=True, node="n3"),)
+        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+            return (Evidence(what="n3 is gone, too", shown=True, node="n3"),)
 
-    (episode,) = run_schedule([(step(for_s=0.01), Spreading())], tmp_path, to_the_end)
-    assert episode.targets == ("n1", "n3")
+    (injection,) = run_schedule([(step(for_s=0.01), Spreading())], tmp_path, to_the_end)
+    assert injection.targets == ("n1", "n3")
 
 
-def test_an_episode_records_its_proofs_and_times_from_injection_to_heal(tmp_path: Path) -> None:
+def test_an_injection_records_its_proofs_and_times_from_injection_to_heal(tmp_path: Path) -> None:
     fault = KillFault()
-    (episode,) = run_schedule(
+    (injection,) = run_schedule(
         [(step(0.01, None, for_s=0.02, bind="first", options={"a": 1}), fault)], tmp_path, to_the_end
     )
-    assert (episode.id, episode.name, episode.fault, episode.detail) == (0, "first", "kill", "a: 1")
-    assert (episode.targets, fault.injected) == (("n1",), [("n1",)])
-    assert episode.injection_proven
-    assert episode.heal_proven
-    assert [proof.what for proof in episode.injected] == ["gone", "still gone"]
-    assert episode.error is None
-    times = (episode.from_ns, episode.injected_ns, episode.healing_ns, episode.until_ns)
+    assert (injection.id, injection.name, injection.fault, injection.detail) == (0, "first", "kill", "a: 1")
+    assert (injection.targets, fault.injected) == (("n1",), [("n1",)])
+    assert injection.injection_proven
+    assert injection.heal_proven
+    assert [evidence.what for evidence in injection.injected] == ["gone", "still gone"]
+    assert injection.error is None
+    times = (injection.from_ns, injection.injected_ns, injection.healing_ns, injection.until_ns)
     assert sorted(time or 0 for time in times) == list(times)
-    assert (episode.healing_ns or 0) - (episode.injected_ns or 0) >= 19_000_000
-    assert episode.from_ns >= 9_000_000
+    assert (injection.healing_ns or 0) - (injection.injected_ns or 0) >= 19_000_000
+    assert injection.from_ns >= 9_000_000
 
 
-def test_an_episode_has_the_effects_that_its_fault_declares(tmp_path: Path) -> None:
+def test_an_injection_has_the_effects_that_its_fault_declares(tmp_path: Path) -> None:
     class Outage(KillFault):
         effects = (Effect.KILLED, Effect.MEMORY_LOST)
 
@@ -162,7 +162,7 @@ def test_a_target_on_which_the_fault_had_no_effect_is_recorded_as_spared(tmp_pat
             super().__init__()
             self.nodes = nodes
 
-        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+        async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
             return tuple(idle("nothing", node) for node in self.nodes)
 
     faults = (Spares("n2"), Spares("n2", "n1"), Spares(None))
@@ -170,15 +170,15 @@ def test_a_target_on_which_the_fault_had_no_effect_is_recorded_as_spared(tmp_pat
         [(step(0, "n1+n2", for_s=0), fault) for fault in faults], tmp_path, to_the_end
     )
     assert (half.targets, half.spared, half.injection_proven, half.idle) == (("n1",), ("n2",), True, False)
-    for episode in (both, nobody):
-        assert (episode.targets, episode.spared) == ((), ("n1", "n2"))
-        assert episode.idle and not episode.injection_proven
-        assert not episode.has_effect(Effect.KILLED), "it excuses nothing"
-        assert episode.heal_proven
+    for injection in (both, nobody):
+        assert (injection.targets, injection.spared) == ((), ("n1", "n2"))
+        assert injection.idle and not injection.injection_proven
+        assert not injection.has_effect(Effect.KILLED), "it excuses nothing"
+        assert injection.heal_proven
     assert all(fault.heals == 1 and not fault.held for fault in faults), "all that was touched is healed"
 
 
-def test_an_episode_records_the_primary_and_whether_it_was_still_primary(tmp_path: Path) -> None:
+def test_an_injection_records_the_primary_and_whether_it_was_still_primary(tmp_path: Path) -> None:
     async def steer(fake: FakeSchedule) -> None:
         fake.system.primary_rules = False
         await to_the_end(fake)
@@ -198,8 +198,8 @@ def test_a_fault_without_a_duration_lasts_until_all_faults_are_healed(tmp_path: 
         await fake.schedule.heal_all()
         assert all(machine.running for machine in fake.cluster.machines.values())
 
-    episodes = run_schedule([(step(0, "n1"), faults[0]), (step(0, "n2"), faults[1])], tmp_path, steer)
-    assert all(episode.injection_proven and episode.heal_proven for episode in episodes)
+    injections = run_schedule([(step(0, "n1"), faults[0]), (step(0, "n2"), faults[1])], tmp_path, steer)
+    assert all(injection.injection_proven and injection.heal_proven for injection in injections)
 
 
 def test_a_slow_heal_delays_no_other(tmp_path: Path) -> None:
@@ -208,8 +208,8 @@ def test_a_slow_heal_delays_no_other(tmp_path: Path) -> None:
 
     async def steer(fake: FakeSchedule) -> None:
         await slow.healing.wait()
-        await fake.until(lambda: any(episode.until_ns for episode in fake.log.episodes), "a heal")
-        assert [episode.until_ns is None for episode in fake.log.episodes] == [True, False]
+        await fake.until(lambda: any(injection.until_ns for injection in fake.log.injections), "a heal")
+        assert [injection.until_ns is None for injection in fake.log.injections] == [True, False]
         assert slow.heal_gate is not None
         slow.heal_gate.set()
         await to_the_end(fake)
@@ -245,19 +245,19 @@ def test_an_interrupt_breaks_injections_off_and_heals(tmp_path: Path) -> None:
         fake.schedule.interrupt()
         await fake.schedule.heal_all()
 
-    (episode,) = run_schedule([(step(), stuck)], tmp_path, steer)
-    assert episode.error == "the injection was interrupted"
-    assert (episode.injected_ns, episode.heal_proven, stuck.heals) == (None, True, 1)
+    (injection,) = run_schedule([(step(), stuck)], tmp_path, steer)
+    assert injection.error == "the injection was interrupted"
+    assert (injection.injected_ns, injection.heal_proven, stuck.heals) == (None, True, 1)
 
 
 @pytest.mark.parametrize("stage_name", ["inject", "evidence"])
 def test_a_fault_whose_injection_or_evidence_fails_is_still_healed(tmp_path: Path, stage_name: str) -> None:
     fault = KillFault()
     fault.fail[stage_name] = NodeError("n1 said no")
-    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
-    assert episode.error == f"{stage_name}: n1 said no"
+    (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert injection.error == f"{stage_name}: n1 said no"
     assert fault.heals == 1
-    assert episode.heal_proven
+    assert injection.heal_proven
 
 
 @pytest.mark.parametrize("stage_name", ["inject", "evidence", "heal"])
@@ -267,14 +267,14 @@ def test_a_stray_cancellation_in_a_fault_is_an_error_and_the_heal_is_attempted(
     monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.fail[stage_name] = asyncio.CancelledError()
-    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
-    assert (episode.error or "").startswith(f"{stage_name}: the ")
-    assert "gave up by itself (CancelledError)" in (episode.error or "")
+    (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert (injection.error or "").startswith(f"{stage_name}: the ")
+    assert "gave up by itself (CancelledError)" in (injection.error or "")
     assert fault.heals == (3 if stage_name == "heal" else 1)
-    assert episode.heal_proven is (stage_name != "heal")
+    assert injection.heal_proven is (stage_name != "heal")
 
 
-def test_a_stray_cancellation_in_a_status_call_is_an_error_of_the_episode(tmp_path: Path) -> None:
+def test_a_stray_cancellation_in_a_status_call_is_an_error_of_the_injection(tmp_path: Path) -> None:
     async def gives_up(node: str) -> NodeStatus:
         raise asyncio.CancelledError
 
@@ -282,9 +282,9 @@ def test_a_stray_cancellation_in_a_status_call_is_an_error_of_the_episode(tmp_pa
         fake.system.status = gives_up  # type: ignore[method-assign]
         await to_the_end(fake)
 
-    (episode,) = run_schedule([(step(0.01, "primary"), KillFault())], tmp_path, steer)
-    assert episode.error == "no target: the status of n1 gave up by itself (CancelledError)"
-    assert not episode.idle, "an error does not make a fault idle"
+    (injection,) = run_schedule([(step(0.01, "primary"), KillFault())], tmp_path, steer)
+    assert injection.error == "no target: the status of n1 gave up by itself (CancelledError)"
+    assert not injection.idle, "an error does not make a fault idle"
 
 
 def test_a_search_for_targets_that_hangs_does_not_hold_up_the_end(tmp_path: Path) -> None:
@@ -300,13 +300,13 @@ def test_a_search_for_targets_that_hangs_does_not_hold_up_the_end(tmp_path: Path
         await asked.wait()
         await fake.schedule.heal_all()
 
-    (episode,) = run_schedule([(step(0, "primary"), fault)], tmp_path, steer)
-    assert episode.error == "the run ended before its targets were found"
+    (injection,) = run_schedule([(step(0, "primary"), fault)], tmp_path, steer)
+    assert injection.error == "the run ended before its targets were found"
     assert (fault.injected, fault.heals) == ([], 0)
 
 
 @pytest.mark.parametrize("moment", ["inject", "last"])
-def test_an_episode_that_is_cancelled_is_healed_first(tmp_path: Path, moment: str) -> None:
+def test_an_injection_that_is_cancelled_is_healed_first(tmp_path: Path, moment: str) -> None:
     fault = KillFault()
     if moment == "inject":
         fault.inject_gate = asyncio.Event()
@@ -317,8 +317,8 @@ def test_an_episode_that_is_cancelled_is_healed_first(tmp_path: Path, moment: st
         task.cancel()
         await asyncio.wait({task})
 
-    (episode,) = run_schedule([(step(), fault)], tmp_path, steer)
-    assert episode.heal_proven
+    (injection,) = run_schedule([(step(), fault)], tmp_path, steer)
+    assert injection.heal_proven
     assert fault.heals == 1
 
 
@@ -332,8 +332,8 @@ def test_a_heal_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         fault.fail.clear()
         await to_the_end(fake)
 
-    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, steer)
-    assert episode.heal_proven
+    (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, steer)
+    assert injection.heal_proven
     assert fault.heals >= 2
 
 
@@ -341,9 +341,9 @@ def test_a_heal_that_fails_for_good_is_an_error(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.fail["heal"] = RuntimeError("odd")
-    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
-    assert episode.error == "heal: RuntimeError: odd"
-    assert (fault.heals, episode.until_ns, episode.heal_proven) == (3, None, False)
+    (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert injection.error == "heal: RuntimeError: odd"
+    assert (fault.heals, injection.until_ns, injection.heal_proven) == (3, None, False)
 
 
 def test_a_heal_that_hangs_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -351,11 +351,13 @@ def test_a_heal_that_hangs_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("harness.run.nemesis.HEAL_PAUSE_S", 0.0)
     fault = KillFault()
     fault.heal_gate = asyncio.Event()
-    (episode,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
-    assert episode.error == "heal: the heal took more than 0.01 s"
+    (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
+    assert injection.error == "heal: the heal took more than 0.01 s"
 
 
-def test_a_missing_target_is_an_error_of_the_episode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_target_is_an_error_of_the_injection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(targets, "PRIMARY_WAIT_S", 0.01)
     fault = KillFault()
 
@@ -364,9 +366,9 @@ def test_a_missing_target_is_an_error_of_the_episode(tmp_path: Path, monkeypatch
             machine.running = False
         await to_the_end(fake)
 
-    (episode,) = run_schedule([(step(0.01, "primary"), fault)], tmp_path, steer)
-    assert (episode.error or "").startswith("no target: for 0.01 s there was no primary to hit")
-    assert episode.idle, "it surely did nothing"
+    (injection,) = run_schedule([(step(0.01, "primary"), fault)], tmp_path, steer)
+    assert (injection.error or "").startswith("no target: for 0.01 s there was no primary to hit")
+    assert injection.idle, "it surely did nothing"
     assert (fault.injected, fault.heals) == ([], 0)
 
 
@@ -376,9 +378,9 @@ def test_a_step_that_was_not_due_is_not_injected(tmp_path: Path) -> None:
     async def steer(fake: FakeSchedule) -> None:
         await fake.schedule.heal_all()
 
-    (episode,) = run_schedule([(step(60.0), fault)], tmp_path, steer)
-    assert episode.error == "the run ended before it was due"
-    assert (episode.injected_ns, fault.injected, fault.heals) == (None, [], 0)
+    (injection,) = run_schedule([(step(60.0), fault)], tmp_path, steer)
+    assert injection.error == "the run ended before it was due"
+    assert (injection.injected_ns, fault.injected, fault.heals) == (None, [], 0)
 
 
 def test_a_later_step_hits_what_an_earlier_one_did(tmp_path: Path) -> None:
@@ -407,32 +409,32 @@ def test_healing_goes_on_when_its_caller_is_cancelled(tmp_path: Path) -> None:
         fault.heal_gate.set()
         await fake.schedule.heal_all()
 
-    (episode,) = run_schedule([(step(), fault)], tmp_path, steer)
-    assert episode.heal_proven
+    (injection,) = run_schedule([(step(), fault)], tmp_path, steer)
+    assert injection.heal_proven
     assert fault.heals == 1
 
 
-def test_damage_in_the_episode_log_is_reported_with_its_line(tmp_path: Path) -> None:
-    path = tmp_path / "episodes.jsonl"
+def test_damage_in_the_injection_log_is_reported_with_its_line(tmp_path: Path) -> None:
+    path = tmp_path / "injections.jsonl"
     run_schedule([(step(for_s=0.0), KillFault())], tmp_path, to_the_end)
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(lines[:-1]) + lines[-1][:-5])
-    assert [episode.until_ns for episode in recording.read_episodes(path)] == [None]
+    assert [injection.until_ns for injection in recording.read_injections(path)] == [None]
     path.write_bytes(lines[0] + b"x\n" + lines[1])
-    with pytest.raises(DamagedError, match=r"episodes.jsonl:2: damaged line"):
-        recording.read_episodes(path)
+    with pytest.raises(DamagedError, match=r"injections.jsonl:2: damaged line"):
+        recording.read_injections(path)
     with pytest.raises(DamagedError, match="No such file"):
-        recording.read_episodes(tmp_path / "none")
+        recording.read_injections(tmp_path / "none")
 
 
 class SlowFault(KillFault):
     """Takes longer to strike and to heal than the whole scenario lasts."""
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         await asyncio.sleep(0.3)
         return await super().inject(world, targets)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         await asyncio.sleep(0.3)
         return await super().heal(world, targets)
 

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.api import Effect, Episode, NodeStatus, Role
+from harness.api import Effect, Injection, NodeStatus, Role
 from harness.run import recovery
 
 ASKS = NodeStatus(role=Role.UNKNOWN, needs_operator=True)
@@ -26,7 +26,7 @@ def test_the_operator_waits_for_every_node_that_has_its_disk(
     monkeypatch, status, effect, compared, recovered
 ):
     run = Mock(nodes=("n1", "n2"), sampled={"n1": status, "n2": ASKS}, patience_s=0, started=AsyncMock())
-    run.episodes.episodes = [Episode(id=0, fault="any", targets=("n1",), effects=(effect,), from_ns=0)]
+    run.injections.injections = [Injection(id=0, fault="any", targets=("n1",), effects=(effect,), from_ns=0)]
     run.state.recovered = recovered
     monkeypatch.setattr(recovery, "REACH_S", 0)
     monkeypatch.setattr(recovery, "_promote_most_advanced", promote := AsyncMock())

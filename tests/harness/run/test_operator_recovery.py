@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 STORE = Path(__file__).parents[3] / "nodes" / "reference"
 
 
-def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> RunResult:
+def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settings: Any) -> RunResult:
     scenario = Scenario(
         name="rescue",
         mode=mode,
@@ -31,8 +31,8 @@ def simulate(folder: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **settin
         faults=steps,
         settings=settings,
     )
-    (folder / "run").mkdir()
-    return lifecycle.perform(Recording(folder / "run", scenario))
+    (directory / "run").mkdir()
+    return lifecycle.perform(Recording(directory / "run", scenario))
 
 
 def lose(*nodes: str, at_s: float = 2.0) -> tuple[FaultStep, ...]:
@@ -40,15 +40,15 @@ def lose(*nodes: str, at_s: float = 2.0) -> tuple[FaultStep, ...]:
     return tuple(FaultStep(fault="disk-loss", target=node, at_s=at_s, for_s=0.5) for node in nodes)
 
 
-def patch_store(folder: Path, module: str, before: str, after: str) -> str:
-    """Return a folder with a store that has been changed at one place."""
-    package = folder / "code" / "nodes" / "reference"
+def patch_store(directory: Path, module: str, before: str, after: str) -> str:
+    """Return a directory with a store that has been changed at one place."""
+    package = directory / "code" / "nodes" / "reference"
     shutil.copytree(STORE, package, ignore=shutil.ignore_patterns("__pycache__"))
     (package.parent / "__init__.py").touch()
     text = (package / module).read_text()
     assert text.count(before) == 1, f"{module} has changed"
     (package / module).write_text(text.replace(before, after))
-    return str(folder / "code")
+    return str(directory / "code")
 
 
 def check(result: RunResult, name: str) -> Any:
@@ -60,7 +60,7 @@ def check(result: RunResult, name: str) -> Any:
 def test_an_operator_promotes_the_most_advanced_node(tmp_path: Path, mode: Mode, failover: str) -> None:
     result = simulate(tmp_path, *lose("n1", "n2"), mode=mode, failover=failover)
     assert result.verdict is Verdict.PASSED, result.checks
-    promotion = result.episodes[-1]
+    promotion = result.injections[-1]
     assert (promotion.fault, promotion.targets, promotion.compared) == (
         "promote",
         ("n3",),
@@ -76,16 +76,16 @@ def test_the_page_reports_the_promotion_by_the_operator(tmp_path: Path) -> None:
     assert "An operator compared the logs of n1, n2, n3, and promoted n3 at" in page
 
 
-def store_without_elections(folder: Path) -> str:
+def store_without_elections(directory: Path) -> str:
     """Return a store in which no election is ever won, whoever votes."""
     before = "    record = newest(granted)\n    if record is None:\n"
-    return patch_store(folder, "rules.py", before, before.replace("record is None", "True"))
+    return patch_store(directory, "rules.py", before, before.replace("record is None", "True"))
 
 
 def test_no_operator_acts_in_a_cluster_that_can_elect_a_primary(tmp_path: Path) -> None:
     kill = FaultStep(fault="kill", target="primary", at_s=2, for_s=0.5)
     result = simulate(tmp_path, kill, code=store_without_elections(tmp_path))
-    assert [episode.fault for episode in result.episodes] == ["kill"]
+    assert [injection.fault for injection in result.injections] == ["kill"]
     assert check(result, "liveness").verdict is Verdict.FAILED
 
 
@@ -100,12 +100,12 @@ CAUGHT_UP = (
 def test_a_cluster_whose_disks_are_lost_one_after_the_other_needs_no_operator(tmp_path: Path) -> None:
     result = simulate(tmp_path, *CAUGHT_UP)
     assert result.verdict is Verdict.PASSED, result.checks
-    assert len(result.episodes) == len(CAUGHT_UP)
+    assert len(result.injections) == len(CAUGHT_UP)
 
 
 def test_no_operator_hides_a_failed_election_in_a_cluster_that_could_elect(tmp_path: Path) -> None:
     result = simulate(tmp_path, *CAUGHT_UP, code=store_without_elections(tmp_path))
-    assert len(result.episodes) == len(CAUGHT_UP)
+    assert len(result.injections) == len(CAUGHT_UP)
     assert check(result, "liveness").verdict is Verdict.FAILED
 
 
@@ -117,7 +117,7 @@ def test_a_write_lost_by_promoting_the_wrong_node_is_a_violation(tmp_path: Path)
         '"log": [-core.log.end.epoch, -core.log.last]',
     )
     result = simulate(tmp_path, *lose("n1", "n2"), code=lying)
-    assert result.episodes[-1].targets != ("n3",)
+    assert result.injections[-1].targets != ("n3",)
     durability = check(result, "durability")
     assert durability.verdict is Verdict.FAILED
     assert "as the most advanced, but n3 had the write" in "\n".join(durability.findings[0].lines)
@@ -145,4 +145,4 @@ def test_an_operator_promotes_no_blank_node_while_a_whole_one_runs_in_silence(
     ask = recovery.ask
     monkeypatch.setattr(recovery, "ask", lambda system, nodes: ask(system, ("n1", "n2")))
     result = simulate(tmp_path, *lose("n1", "n2"))
-    assert (result.verdict, result.episodes[-1].fault) == (Verdict.INCONCLUSIVE, "disk-loss")
+    assert (result.verdict, result.injections[-1].fault) == (Verdict.INCONCLUSIVE, "disk-loss")

@@ -15,7 +15,7 @@ name: loses-writes
 mode: async
 backend: sim
 time_limit_s: 4
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 faults:
   - {partition: {shape: primary-isolated}, at_s: 0.5, for_s: 3}
 """
@@ -59,6 +59,6 @@ def test_a_run_loads_its_scenario_and_recording_once_for_judge_and_report(tmp_pa
     calls = Counter(json.loads((tmp_path / "calls.json").read_text()))
     assert (calls["scenario"], calls["system"], calls["workload"]) == (1, 1, 1)
     assert calls["history"] == 2, "the final reads take their keys from the unfinished history"
-    folder = (tmp_path / "runs/latest").resolve()
-    expected = {"episodes.jsonl": 1, "evidence/n1.jsonl": 1, "scenario.json": 0, "course.json": 0}
-    assert {name: calls[str(folder / name)] for name in expected} == expected
+    directory = (tmp_path / "runs/latest").resolve()
+    expected = {"injections.jsonl": 1, "evidence/n1.jsonl": 1, "scenario.json": 0, "course.json": 0}
+    assert {name: calls[str(directory / name)] for name in expected} == expected

@@ -6,7 +6,7 @@ import pytest
 
 from harness.api.contract import Failover, Mode, contract_for
 from harness.api.generator import lift, stateful
-from harness.api.machine import ClusterConfig, Death
+from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.api.system import NodeStatus, Role, set_up
 from harness.api.workload import reserve
 from harness.errors import NodeError, OperationFailed, UsageError
@@ -42,21 +42,21 @@ def test_a_workload_that_does_not_write_is_refused() -> None:
 
 
 def attempt(
-    system: FakeSystem, folder: Path, count: int = 50, deadline_s: float = 5.0, *, degraded: bool = True
+    system: FakeSystem, directory: Path, count: int = 50, deadline_s: float = 5.0, *, degraded: bool = True
 ) -> tuple[str, History]:
     async def main() -> str:
-        cluster = FakeCluster(ClusterConfig(names=system.nodes, folder=folder))
+        cluster = FakeCluster(ClusterConfig(names=system.nodes, directory=directory))
         await set_up(system, cluster)
         for machine in cluster.machines.values():
             machine.running = True
         with Spool() as spool:
-            run = open_run(spool, folder, system)
+            run = open_run(spool, directory, system)
             async with own_session(run) as session:
                 return await readiness.write_until_acknowledged(
                     run, session, deque(writes(count)), deadline_s, degraded=degraded
                 )
 
-    return asyncio.run(main()), read_recorded(folder / "history.jsonl")
+    return asyncio.run(main()), read_recorded(directory / "history.jsonl")
 
 
 def test_the_readiness_check_writes_until_a_write_is_acknowledged(
@@ -174,7 +174,9 @@ def test_the_wait_for_a_dead_primary_ends_early_only_if_nothing_can_replace_it(
             for name, machine in run.cluster.machines.items():
                 machine.running = name != "n1"
             run.cluster.machines["n1"].alive = lambda: asyncio.sleep(0, [7] * runs_a_process)
-            run.cluster.config.on_death(Death(node="n1", process="store", at_ns=0, status=1))
+            run.cluster.config.on_unexpected_exit(
+                UnexpectedExit(node="n1", process="store", at_ns=0, status=1)
+            )
             async with own_session(run) as session, asyncio.timeout(30 if gives_up else 0.3):
                 await readiness.write_until_acknowledged(run, session, deque(writes(999)), 60)
 
@@ -187,7 +189,7 @@ def test_settling_needs_every_node_and_equal_offsets(tmp_path: Path, monkeypatch
 
     async def main() -> tuple[readiness.Settling, readiness.Settling, readiness.Settling]:
         system = FakeSystem()
-        cluster = FakeCluster(ClusterConfig(names=system.nodes, folder=tmp_path))
+        cluster = FakeCluster(ClusterConfig(names=system.nodes, directory=tmp_path))
         await set_up(system, cluster)
         for machine in cluster.machines.values():
             machine.running = True

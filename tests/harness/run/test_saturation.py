@@ -40,7 +40,7 @@ def test_the_terminal_the_page_and_the_json_name_a_saturated_harness_only(
     monkeypatch.setattr(clients, "WINDOW_S", 0)
     run = FakeRun(tmp_path, rate=1000.0)
     result = run.execute()
-    summary = summarise(result, folder=None)
+    summary = summarise(result, directory=None)
     assert (summary.saturation is not None) == (cpu == 1)
     page = run_page.render_run(run_page.load(Recording(tmp_path, run.scenario, run.system, run.workload)))
     for text in ("\n".join(summary_text.lines(result)), markdown.of_run(summary).decode(), page):

@@ -72,7 +72,8 @@ hosts:
         (
             "hosts: [a]\ndirectory: /",
             [
-                "nodes.yaml:2:12: directory: '/' is not allowed; allowed: the full path of a folder, without '..'"
+                "nodes.yaml:2:12: directory: '/' is not allowed; allowed: "
+                "the full path of a directory, without '..'"
             ],
         ),
         (

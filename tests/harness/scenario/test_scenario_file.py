@@ -66,7 +66,7 @@ class FakeFault(KillFault):
 
 
 class During(Struct):
-    episode: str
+    injection: str
 
 
 def one_word(name: str, value: Any) -> Any:
@@ -89,7 +89,7 @@ EXPECTATIONS = {
 
 @pytest.fixture(autouse=True)
 def installed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Stand-ins for the plug-ins, so that the messages here depend on nothing else."""
+    """Stand-ins for the plugins, so that the messages here depend on nothing else."""
 
     def load(group: str, name: str) -> Any:
         if name.endswith(":MySystem"):
@@ -210,7 +210,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nnoeds: 3\n",
         [
             "s.yaml:3:1: noeds: unknown field; did you mean 'nodes'? allowed: name, description, system, mode, "
-            "nodes, backend, ip, disk_mb, config, settings, promise, workload, time_limit_s, "
+            "nodes, backend, ip, disk_mb, config, settings, guarantee, workload, time_limit_s, "
             "operation_timeout_s, "
             "keep_clients, "
             "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, "
@@ -220,7 +220,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a name with a slash": (
         "name: ../x\nmode: async\n",
         [
-            "s.yaml:1:7: name: '../x' can't name a folder; allowed: letters, digits, '.', '_' and '-', "
+            "s.yaml:1:7: name: '../x' can't name a directory; allowed: letters, digits, '.', '_' and '-', "
             "beginning with a letter or a digit, at most 80 characters"
         ],
     ),
@@ -423,7 +423,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nexpect: {loss: some}\n",
         ["s.yaml:3:10: expect.loss: loss does not know 'some'; allowed: shown, none"],
     ),
-    "an expectation about an unknown episode": (
+    "an expectation about an unknown injection": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, as: down}\nexpect: {calm: dwn}\n",
         [
             "s.yaml:5:10: expect.calm: no fault of this scenario is called 'dwn'; did you mean 'down'? "
@@ -438,7 +438,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: asinc\nnodes: 0\nbogus: 1\nfaults:\n  - {kil: {}, at_s: 1}\n",
         [
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
-            "disk_mb, config, settings, promise, workload, time_limit_s, operation_timeout_s, keep_clients, "
+            "disk_mb, config, settings, guarantee, workload, time_limit_s, operation_timeout_s, keep_clients, "
             "ready_s, "
             "recovery_s, log_limit_mb, seed, faults, final_power_cut, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
@@ -508,7 +508,7 @@ def test_a_system_path_in_a_scenario_is_relative_to_the_file(tmp_path: Path) -> 
     assert scenario_file.load(path).system == f"{tmp_path / 'mine.py'}:MySystem"
 
 
-def test_a_system_path_on_the_command_line_is_relative_to_the_working_folder(
+def test_a_system_path_on_the_command_line_is_relative_to_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "s.yaml"
@@ -646,7 +646,7 @@ def test_steps_recur_in_whole_rounds_and_names_refer_to_their_own_round() -> Non
 
 
 @pytest.mark.parametrize("field", ["before", "during"])
-def test_the_premises_of_a_recurring_step_refer_to_their_own_round(field: str) -> None:
+def test_the_preconditions_of_a_recurring_step_refer_to_their_own_round(field: str) -> None:
     text = RECURRING.replace("at_s: 7", f"at_s: 7, {field}: [{{that: ran, of: paused, after: paused}}]")
     names = [
         each.names for step in scenario_file.parse(text, "s.yaml").faults for each in getattr(step, field)

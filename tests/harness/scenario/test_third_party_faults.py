@@ -56,7 +56,7 @@ print(json.dumps({
 
 
 def run(*command: str, packages: Path | str = "") -> str:
-    """Run Python with a folder of packages besides those that are installed; return what it prints."""
+    """Run Python with a directory of packages besides those that are installed; return what it prints."""
     done = subprocess.run(
         [sys.executable, "-P", *command],
         env={"PYTHONPATH": str(packages)},

@@ -37,7 +37,7 @@ def theirs(tmp_path: Path) -> Path:
 def test_the_bugs_cases_and_search_space_of_a_third_party_system_are_used(theirs: Path) -> None:
     system = f"{theirs}:Rich"
     assert assembly.can_simulate(system) and list(target.bugs(system)) == ["lazy"]
-    assert [file.name for file in matrix.textbook_files(system)] == ["case.yaml"]
+    assert [file.name for file in matrix.example_files(system)] == ["case.yaml"]
     generated = [scenarios.scenario(seed, scenarios.FuzzTarget(system=system)) for seed in range(10)]
     assert {(each.nodes, *each.settings.items()) for each in generated} == {
         (4, ("pages", 1)),

@@ -1,4 +1,4 @@
-"""The pytest plug-in, as a user's suite sees it."""
+"""The pytest plugin, as a user's suite sees it."""
 
 import re
 import signal
@@ -39,11 +39,11 @@ def isolate(cluster):
     cluster.wait(0.1)
     cluster.heal(cut)
 
-@pytest.mark.acked(promise=STRICT)
+@pytest.mark.acked(guarantee=STRICT)
 def test_unfinished(acked_cluster):
     isolate(acked_cluster)
 
-@pytest.mark.acked(promise=STRICT)
+@pytest.mark.acked(guarantee=STRICT)
 def test_expected(acked_cluster):
     time.sleep(0.05)
     isolate(acked_cluster)
@@ -101,22 +101,22 @@ class OneConnection(Reference):
 """
 
 
-def run_suite(folder: Path, code: str, *options: str) -> subprocess.CompletedProcess[str]:
-    (folder / "test_mine.py").write_text(code)
-    (folder / "mine.py").write_text(ADAPTERS)
-    return subprocess.run([*PYTEST, *options], cwd=folder, capture_output=True, text=True, check=False)
+def run_suite(directory: Path, code: str, *options: str) -> subprocess.CompletedProcess[str]:
+    (directory / "test_mine.py").write_text(code)
+    (directory / "mine.py").write_text(ADAPTERS)
+    return subprocess.run([*PYTEST, *options], cwd=directory, capture_output=True, text=True, check=False)
 
 
 @pytest.fixture(scope="module")
 def suite(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("suite")
-    (folder / "short.yaml").write_text("{name: short, mode: quorum, time_limit_s: 0.5}")
+    directory = tmp_path_factory.mktemp("suite")
+    (directory / "short.yaml").write_text("{name: short, mode: quorum, time_limit_s: 0.5}")
     done = run_suite(
-        folder, SUITE, "--junitxml=junit.xml", "-o", "junit_logging=system-out", "--html=all.html"
+        directory, SUITE, "--junitxml=junit.xml", "-o", "junit_logging=system-out", "--html=all.html"
     )
     assert "4 failed, 2 passed, 1 skipped in" in done.stdout, done.stdout + done.stderr
-    (folder / "output").write_text(done.stdout)
-    return folder
+    (directory / "output").write_text(done.stdout)
+    return directory
 
 
 def case(suite: Path, name: str) -> str:
@@ -124,8 +124,8 @@ def case(suite: Path, name: str) -> str:
 
 
 def run_of(suite: Path, name: str) -> Path:
-    (folder,) = suite.glob(f"runs/*-test_{name}-s*")
-    return folder
+    (directory,) = suite.glob(f"runs/*-test_{name}-s*")
+    return directory
 
 
 def test_an_unchecked_violation_fails_the_test_and_attaches_its_page(suite: Path) -> None:
@@ -157,14 +157,14 @@ def test_the_injected_faults_are_saved_as_a_scenario(suite: Path) -> None:
 
 def test_the_faults_of_a_failed_test_are_healed(suite: Path) -> None:
     result = json_lines.read_record(run_of(suite, "raises") / "results.json", RunResult)
-    assert [(each.fault, each.heal_proven) for each in result.episodes] == [("kill", True), ("pause", True)]
+    assert [(each.fault, each.heal_proven) for each in result.injections] == [("kill", True), ("pause", True)]
     assert "attachment" in case(suite, "raises")
 
 
 def test_a_cluster_has_acknowledged_a_write_of_a_client_before_the_first_fault(suite: Path) -> None:
     run = Recording(run_of(suite, "raises"))
     writes = (each for each in run.history if each.process >= 0 and run.workload.writes(each))
-    assert min(each.return_ns for each in writes if each.outcome == "ok") <= run.episodes[0].from_ns
+    assert min(each.return_ns for each in writes if each.outcome == "ok") <= run.injections[0].from_ns
 
 
 @pytest.mark.needs("machines")
@@ -190,9 +190,9 @@ def test_a_cluster_finishes_if_pytest_is_killed(tmp_path: Path) -> None:
         "    threading.Timer(0.3, os.kill, (os.getpid(), 9)).start()\n"
         "    cluster.wait(600)\n",
     )
-    folder = run_of(tmp_path, "killed")
-    wait_until(lambda: not run_directory.in_progress(folder), "the run ends")
-    assert json_lines.read_record(folder / "results.json", RunResult).verdict == "passed"
+    directory = run_of(tmp_path, "killed")
+    wait_until(lambda: not run_directory.in_progress(directory), "the run ends")
+    assert json_lines.read_record(directory / "results.json", RunResult).verdict == "passed"
 
 
 @pytest.mark.parametrize(
@@ -231,7 +231,7 @@ def test_ctrl_c_heals_and_keeps_the_run(tmp_path: Path) -> None:
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=120)
     assert process.returncode == pytest.ExitCode.INTERRUPTED
-    (kill,) = json_lines.read_record(run_of(tmp_path, "long") / "results.json", RunResult).episodes
+    (kill,) = json_lines.read_record(run_of(tmp_path, "long") / "results.json", RunResult).injections
     assert kill.heal_proven
 
 

@@ -16,17 +16,19 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def done(tmp_path_factory):
     plan = Plan(modes=comparison.MODES, backends=("sim",))
-    cells = [
-        cell
-        for cell in verification.Verification(plan).runs
-        if cell.fault in ("primary-destroyed", "flush-pending")
+    test_cases = [
+        test_case
+        for test_case in verification.Verification(plan).runs
+        if test_case.fault in ("primary-destroyed", "flush-pending")
     ]
     return [
         (
-            cell,
-            lifecycle.perform(Recording(tmp_path_factory.mktemp("run"), replace(cell.scenario, rate=40.0))),
+            test_case,
+            lifecycle.perform(
+                Recording(tmp_path_factory.mktemp("run"), replace(test_case.scenario, rate=40.0))
+            ),
         )
-        for cell in (*cells, *comparison.cells(plan))
+        for test_case in (*test_cases, *comparison.plan_test_cases(plan))
     ]
 
 
@@ -38,7 +40,7 @@ def milliseconds(row):
     return [float(text.removesuffix(" ms")) for text in row]
 
 
-def test_the_simulated_store_behaves_as_the_textbook_says(done):
+def test_the_simulated_store_behaves_as_the_example_says(done):
     rows, found = comparison.of(done, "sim").rows, texts(done)
     assert found["Copies at the acknowledgement"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
     loses, keeps = "loses writes", "loses nothing"
@@ -53,32 +55,37 @@ def test_the_simulated_store_behaves_as_the_textbook_says(done):
     assert [text == "writes block" for text in found["At 20 ms, with a dead replica"]] == [False] * 3 + [True]
     assert len(set(found["Best for"])) == 4
     for row in list(rows.values())[:-1]:
-        assert [value.cell.partition("-")[0] for value in row] == list(comparison.MODES)
+        assert [value.test_case.partition("-")[0] for value in row] == list(comparison.MODES)
 
 
 def test_the_values_follow_the_runs_and_not_the_name_of_the_mode(done):
-    results = {cell.name: result for cell, result in done}
-    all_async = [(cell, results["async-" + cell.name.partition("-")[2]]) for cell, _ in done]
+    results = {test_case.name: result for test_case, result in done}
+    all_async = [(test_case, results["async-" + test_case.name.partition("-")[2]]) for test_case, _ in done]
     assert all(len(set(row)) == 1 for row in texts(all_async).values())
 
 
 def test_a_run_that_is_missing_or_without_a_verdict_measures_nothing(done):
-    doubtful = [(cell, replace(result, verdict=Verdict.INCONCLUSIVE, checks=())) for cell, result in done]
+    doubtful = [
+        (test_case, replace(result, verdict=Verdict.INCONCLUSIVE, checks=())) for test_case, result in done
+    ]
     assert {row[-1] for row in texts(doubtful).values()} == {"not measured"}
     assert texts(done[:8])["At 20 ms, with a dead replica"] == ["not measured"] * 4
     assert comparison.of(done[:1], "sim") is None
 
 
 def test_a_mode_is_not_called_safe_unless_both_failures_were_judged(done):
-    half = [(cell, result) for cell, result in done if cell.fault != "flush-pending"]
+    half = [(test_case, result) for test_case, result in done if test_case.fault != "flush-pending"]
     assert texts(half)["Best for"][1:] == ["not measured"] * 3
 
 
 def test_a_failed_mode_is_recommended_for_nothing(done):
-    failed = [(cell, replace(result, verdict=Verdict.FAILED)) for cell, result in done]
+    failed = [(test_case, replace(result, verdict=Verdict.FAILED)) for test_case, result in done]
     assert texts(failed)["Best for"] == ["no advice"] * 4
 
 
-def test_only_a_plan_of_whole_modes_gets_more_cells():
-    assert not [*comparison.cells(Plan(modes=(Mode.SYNC,))), *comparison.cells(Plan(faults=("kill",)))]
-    assert {cell.scenario.backend for cell in comparison.cells(Plan())} == {"local"}
+def test_only_a_plan_of_whole_modes_gets_more_test_cases():
+    assert not [
+        *comparison.plan_test_cases(Plan(modes=(Mode.SYNC,))),
+        *comparison.plan_test_cases(Plan(faults=("kill",))),
+    ]
+    assert {test_case.scenario.backend for test_case in comparison.plan_test_cases(Plan())} == {"local"}

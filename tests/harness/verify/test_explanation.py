@@ -1,4 +1,4 @@
-"""What a verification says of a user's own configuration, and which remedy it tries."""
+"""What a verification says of a user's own configuration, and which fix it tries."""
 
 import math
 import re
@@ -33,7 +33,7 @@ LOST = {**PASSED, "verdict": Verdict.FAILED, "lost": 7}
 
 
 def verify(
-    folder,
+    directory,
     outcomes,
     trial=PASSED,
     *,
@@ -43,7 +43,7 @@ def verify(
     fault_scenarios=FAULT_SCENARIOS,
     nodes=3,
 ):
-    """Answer each run with its failure's outcome, and each run of the remedy with `trial`, unless that is None."""
+    """Answer each run with its failure's outcome, and each run of the fix with `trial`, unless that is None."""
     plan = Plan(
         system=system, modes=(mode,), fault_scenarios=fault_scenarios, nodes=nodes, expect_no_loss=True
     )
@@ -52,10 +52,10 @@ def verify(
         if fields := outcomes.get(run.fault, PASSED) if run.purpose is Purpose.TEST else trial:
             made = entry(run.name, **fields)
             made = suite.take(
-                run, replace(made, summary=replace(made.summary, fault=run.fault, folder=run.name))
+                run, replace(made, summary=replace(made.summary, fault=run.fault, directory=run.name))
             )
             entries.append(made) if run.purpose is Purpose.TEST else trials.append(run)
-    return suite.conclude(replace(batch(*entries), folder=folder)), trials
+    return suite.conclude(replace(batch(*entries), directory=directory)), trials
 
 
 def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
@@ -76,7 +76,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
     assert result.configuration.snippet.text.endswith(
         "\nfsync = 'on'\nsynchronous_standby_names = 'ANY 1 (*)'\n"
     )
-    assert (result.verdict, len(result.cells)) == (Verdict.FAILED, 3)
+    assert (result.verdict, len(result.test_cases)) == (Verdict.FAILED, 3)
     page = batch_report.render(result, None, ())
     assert "&lt;i&gt;torn" in page and "<b>.conf" not in page
 
@@ -90,7 +90,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
         (None, "untried no run has tried"),
     ],
 )
-def test_only_a_run_that_passed_shows_that_a_remedy_helps(tmp_path, trial, line):
+def test_only_a_run_that_passed_shows_that_a_fix_helps(tmp_path, trial, line):
     result, _ = verify(tmp_path, {"all-lose-power": LOST}, trial)
     assert list(batch_text.answer(result, tmp_path))[1].lines[-1].startswith(line)
 
@@ -102,8 +102,8 @@ def file_with(**values):
 @pytest.mark.parametrize(
     ("trial", "first"),
     [
-        (PASSED, "Other settings can still lose writes. remedy-all.conf also sets full_page_writes = on"),
-        (LOST, "NOT ENOUGH: all-lose-power still loses writes with the remedy (7 of 9"),
+        (PASSED, "Other settings can still lose writes. fix-all.conf also sets full_page_writes = on"),
+        (LOST, "NOT ENOUGH: all-lose-power still loses writes with the fix (7 of 9"),
         ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "NO PROOF: all-lose-power"),
         (None, "NO PROOF: all-lose-power"),
     ],
@@ -125,9 +125,9 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
     assert re.findall(r"(?m)^\w.*", snippet) == ["appendfsync always"]
 
 
-def test_an_untried_remedy_has_its_steps_too(tmp_path):
+def test_an_untried_fix_has_its_steps_too(tmp_path):
     result, _ = verify(tmp_path, {}, system="redis", config=file_with())
-    assert "(only by the steps in remedy-all.conf)" in result.configuration.not_tested[0]
+    assert "(only by the steps in fix-all.conf)" in result.configuration.not_tested[0]
     for text in (result.configuration.full_snippet.text, batch_report.render(result, None, ())):
         assert "CONFIG SET appendonly yes" in text
 
@@ -139,7 +139,7 @@ def test_an_untried_remedy_has_its_steps_too(tmp_path):
         ("replicas-down", "rpl_semi_sync_source_wait_no_replica", 1),
     ],
 )
-def test_a_remedy_also_mends_the_causes_that_the_first_one_hides(tmp_path, fault_scenario, name, value):
+def test_a_fix_also_mends_the_causes_that_the_first_one_hides(tmp_path, fault_scenario, name, value):
     config = file_with(**{name: str(1 - value)})
     result, (trial,) = verify(
         tmp_path, {fault_scenario: LOST}, system="mysql", config=config, fault_scenarios=(fault_scenario,)
@@ -150,7 +150,7 @@ def test_a_remedy_also_mends_the_causes_that_the_first_one_hides(tmp_path, fault
 
 
 @pytest.mark.parametrize("system", ["postgresql", "patroni", "mysql"])
-def test_no_remedy_makes_a_single_node_wait_for_a_replica(tmp_path, system):
+def test_no_fix_makes_a_single_node_wait_for_a_replica(tmp_path, system):
     config = file_with(sync_binlog="0") if system == "mysql" else file_with(fsync="off")
     result, _ = verify(tmp_path, {"all-lose-power": LOST}, system=system, config=config, nodes=1)
     answer = result.configuration
@@ -186,7 +186,7 @@ def test_a_change_that_mends_two_causes_is_printed_once_after_both(tmp_path):
     assert [text for _, text in lines][:-1] == ["a", "c", "x = 1", "b", "y = 1"]
 
 
-def test_a_remedy_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):
+def test_a_fix_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):
     sides = (ConfigLine(f"rpl_semi_sync_{side}_enabled", "1", "my.cnf:2") for side in ("source", "replica"))
     stock = Configuration(files=("my.cnf",), taken=tuple(sides))
     _, (trial,) = verify(
@@ -201,7 +201,7 @@ def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_
     explained = [(each.fault_scenario, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
     assert [run.fault for run in trials] == ["primary-isolated"]
-    assert [run.announce() for run in trials] == ["trying the remedy in primary-isolated"]
+    assert [run.announce() for run in trials] == ["trying the fix in primary-isolated"]
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])
@@ -219,7 +219,7 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     for words in (
         "No run showed that.",
         "fsync = off",
-        "Untried remedy: full_page_writes = on",
+        "Untried fix: full_page_writes = on",
         "postgresql.auto.conf",
         "3 nodes",
     ):
@@ -262,13 +262,13 @@ def test_a_refusal_names_the_line_of_the_option_that_the_server_names():
 def test_the_headline_counts_a_failure_once_for_the_worst_that_it_did(tmp_path):
     outcomes = ({**LOST, "lost": 0}, LOST, {**LOST, "verdict": Verdict.INCONCLUSIVE})
     result, _ = verify(tmp_path, dict(zip(FAULT_SCENARIOS, outcomes, strict=True)))
-    assert result.headline.endswith("writes in 2 of 3 failures; it breaks another promise in 1")
+    assert result.headline.endswith("writes in 2 of 3 failures; it breaks another guarantee in 1")
 
 
 def probed(state, behaves_as):
     copies = (
         MeasuredCopy(
-            copy=copy, nodes=1, promised=1, promise="yes", state=state, measured=int(state == "kept")
+            copy=copy, nodes=1, guaranteed=1, guarantee="yes", state=state, measured=int(state == "kept")
         )
         for copy in Copy
     )
@@ -282,9 +282,7 @@ def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
     assert [cause.setting for cause in explained.causes] == ["fsync = off (<b>.conf:3)"]
     assert explained.trial.startswith("the server behaves as async")
     page = batch_report.render(result, None, ())
-    assert (
-        page.count('class="lacking"') == 3 and page.count("not prove it") == 1 and "with the remedy" in page
-    )
+    assert page.count('class="lacking"') == 3 and page.count("not prove it") == 1 and "with the fix" in page
 
 
 def test_the_probe_alone_can_pass_and_says_that_no_failure_was_tried(tmp_path):
@@ -297,8 +295,8 @@ def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):
     assert result.verdict is Verdict.INCONCLUSIVE and "stall no copy" in result.headline
 
 
-def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_remedy(tmp_path):
-    alone = {**LOST, "premises": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
+def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_fix(tmp_path):
+    alone = {**LOST, "preconditions": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
     outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}
     result, trials = verify(tmp_path, outcomes, fault_scenarios=tuple(outcomes))
     assert [run.fault for run in trials] == list(outcomes) and result.probes[0].gave_up_s == 10

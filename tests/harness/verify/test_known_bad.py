@@ -13,9 +13,9 @@ from harness import plugins
 from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts, batch_directory, retries
 from harness.history.record.recording import Recording
-from harness.nightly.history import NightHistory
+from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import load_plan
-from harness.nightly.schedule import NightSuite
+from harness.nightly.schedule import NightlySuite
 from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
 from harness.scenario.builtin import fault_scenarios
@@ -33,7 +33,7 @@ PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
 ROOT = Path(__file__).parents[3]
 
 
-def test_every_failure_of_every_system_has_a_control_that_the_nights_run() -> None:
+def test_every_failure_of_every_system_has_a_control_that_the_nightly_runs_run() -> None:
     offered = {
         name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
     }
@@ -64,7 +64,7 @@ def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, contr
 def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> ControlsResult:
     suite = ControlRuns(Plan(fault_scenarios=(fault_scenario,)), repeat=repeat)
     assert len({run.scenario.seed for run in suite.runs}) == repeat
-    runs = (entry(suite.runs[0].cell, verdict, lost=lost) for verdict, lost in ends)
+    runs = (entry(suite.runs[0].test_case, verdict, lost=lost) for verdict, lost in ends)
     return suite.conclude(batch(*(replace(run, provoked=True) for run in runs)))
 
 
@@ -85,8 +85,8 @@ def test_a_control_must_be_caught_in_every_run(
     fault_scenario: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
 ) -> None:
     result = conclude(fault_scenario, (FAILED, 3), *second)
-    (cell,) = result.cells
-    assert (result.verdict, (cell.caught, cell.inconclusive, cell.ticked)) == (verdict, counts)
+    (test_case,) = result.test_cases
+    assert (result.verdict, (test_case.caught, test_case.inconclusive, test_case.ticked)) == (verdict, counts)
 
 
 @pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(fault_scenarios=("none",))])
@@ -120,8 +120,10 @@ def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResul
         entry(f"async-{fault_scenario}-sim", lost=5),
         entry(f"quorum-{fault_scenario}-local", FAILED),
     )
-    runs = {run.cell: run for run in (*(entry(run.name) for run in suite.runs), *special)}
-    return suite.conclude(batch(*(replace(runs[run.cell], guards=run.known_bad_for) for run in suite.runs)))
+    runs = {run.test_case: run for run in (*(entry(run.name) for run in suite.runs), *special)}
+    return suite.conclude(
+        batch(*(replace(runs[run.test_case], guards=run.known_bad_for) for run in suite.runs))
+    )
 
 
 @pytest.mark.parametrize("fault_scenario", ["primary-destroyed", "primary-isolated"])
@@ -129,22 +131,22 @@ def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResul
 def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
     fault_scenario: str, verdict: Verdict, lost: int | None
 ) -> None:
-    cells = {
-        cell.name: cell
-        for cell in verify(fault_scenario, verdict, lost=lost).cells
-        if cell.state != "passing"
+    test_cases = {
+        test_case.name: test_case
+        for test_case in verify(fault_scenario, verdict, lost=lost).test_cases
+        if test_case.state != "passing"
     }
-    assert {name: cell.state for name, cell in cells.items()} == {
+    assert {name: test_case.state for name, test_case in test_cases.items()} == {
         f"async-{fault_scenario}-local": "inconclusive",
         f"sync-{fault_scenario}-local": "inconclusive",
         f"quorum-{fault_scenario}-local": "failing",
     }
-    assert f"async must lose writes in {fault_scenario}" in cells[f"sync-{fault_scenario}-local"].why
+    assert f"async must lose writes in {fault_scenario}" in test_cases[f"sync-{fault_scenario}-local"].why
 
 
-def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> None:
+def test_the_reports_of_a_missed_control_agree_with_its_test_case(tmp_path: Path) -> None:
     calm = Scenario(name="a", mode=Mode.ASYNC, backend="sim", time_limit_s=0.5)
-    planned = VerifyRun(name="a", cell="a", scenario=calm, known_bad_for="primary-destroyed")
+    planned = VerifyRun(name="a", test_case="a", scenario=calm, known_bad_for="primary-destroyed")
     maker = attempts.Attempts(Interrupts())
     with asyncio.Runner() as runner:
         runner.run(maker.make(planned, tmp_path / "a", math.inf))
@@ -154,37 +156,40 @@ def test_the_reports_of_a_missed_control_agree_with_its_cell(tmp_path: Path) -> 
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
-    assert {cell.state for cell in verify("primary-destroyed", PASSED, lost=1).cells} == {
+    assert {test_case.state for test_case in verify("primary-destroyed", PASSED, lost=1).test_cases} == {
         "passing",
         "failing",
     }
 
 
 @pytest.mark.parametrize(("losses", "state"), [((0, 0), "inconclusive"), ((0, 3), "passing")])
-def test_a_night_tries_a_missed_control_again_and_heeds_it(
+def test_a_nightly_run_tries_a_missed_control_again_and_heeds_it(
     tmp_path: Path, losses: tuple[int, ...], state: str
 ) -> None:
-    cells = (
+    test_cases = (
         "{scenarios: primary-destroyed, modes: [async, sync], backend: local, seeds: {fixed: [0, 1], new: 0}}"
     )
-    (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{cells}]")
+    (tmp_path / "plan.yaml").write_text(f"budget: 1m\nmatrix: [{test_cases}]")
     plan = load_plan(tmp_path / "plan.yaml")
-    record = replace(batch().record, cells=tuple(each.cell for each in plan.cells))
+    record = replace(batch().record, test_cases=tuple(each.test_case for each in plan.test_cases))
     batch_directory.save_record(tmp_path, record)
-    suite = NightSuite(plan, batch_directory.read(tmp_path), NightHistory())
+    suite = NightlySuite(plan, batch_directory.read(tmp_path), NightlyHistory())
     while run := suite.next(1000, ()):
         assert (run.limit_s or 0) > sum(step.longest_wait_s for step in run.scenario.faults)
         weak = run.scenario.mode is Mode.ASYNC
         lost = losses[run.scenario.seed] * weak
-        summary = replace(entry(run.cell, lost=lost).summary, seed=run.scenario.seed)
+        summary = replace(entry(run.test_case, lost=lost).summary, seed=run.scenario.seed)
         made = attempts.entry_of(run, summary, tmp_path, 1)
         assert bool(retries.first_try(made, tmp_path)) is (weak and not lost)
         batch_directory.add_run(tmp_path, suite.take(run, made))
-    states = {cell.name: cell.state for cell in suite.conclude(batch_directory.read(tmp_path)).cells}
+    states = {
+        test_case.name: test_case.state
+        for test_case in suite.conclude(batch_directory.read(tmp_path)).test_cases
+    }
     assert states["primary-destroyed.reference.sync.local"] == state
 
 
-def test_a_second_try_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
+def test_a_retry_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
     missed = entry("full", INCONCLUSIVE, backend="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
     first = retries.first_try(missed, tmp_path)

@@ -1,4 +1,4 @@
-"""`acked verify` on real processes: every mode against every failure, and the textbook cases."""
+"""`acked verify` on real processes: every mode against every failure, and the example scenarios."""
 
 import json
 import subprocess
@@ -30,7 +30,7 @@ LOSING = {
     "11-async-long-batches",
     "11-async-short-batches",
 }
-"""The textbook cases that are there to show a loss."""
+"""The example scenarios that are there to show a loss."""
 EXAMPLES = size({"07-memory-power-cut", "08-hybrid-third-site"}, LOSING)
 
 SAMPLE = [
@@ -40,9 +40,9 @@ SAMPLE = [
 ]
 
 
-def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
+def verify(directory: Path, *options: str) -> tuple[int, dict[str, Any]]:
     done = subprocess.run(
-        [sys.executable, "-m", "harness", "verify", "--json", "--results", str(folder), *options],
+        [sys.executable, "-m", "harness", "verify", "--json", "--results", str(directory), *options],
         capture_output=True,
         timeout=size(1200, 3600),
         check=False,
@@ -53,24 +53,32 @@ def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
 
 
 @pytest.mark.needs("power cuts")
-def test_every_mode_keeps_its_promise_and_async_is_shown_to_lose(tmp_path: Path) -> None:
+def test_every_mode_keeps_its_guarantee_and_async_is_shown_to_lose(tmp_path: Path) -> None:
     status, result = verify(tmp_path, *size(SAMPLE, ["--full"]))
-    cells = [cell["example"] for cell in result["cells"]]
-    unlike = [cell for cell in cells if cell["verdict"] != "passed" and cell["applies"]]
+    test_cases = [test_case["example"] for test_case in result["test_cases"]]
+    unlike = [
+        test_case for test_case in test_cases if test_case["verdict"] != "passed" and test_case["applies"]
+    ]
     assert not unlike, unlike
     assert status == 0
-    matrix = [cell for cell in cells if cell["fault"] is not None]
-    assert {(cell["mode"], cell["fault"]) for cell in matrix} == {(m, f) for m in MODES for f in COLUMNS}
-    assert all(cell["acknowledged"] > 50 for cell in matrix if cell["applies"])
-    assert all(cell["failovers"] for cell in matrix if cell["fault"] == "primary-destroyed")
-    losing = {cell["mode"] for cell in matrix if cell["fault"] == "primary-destroyed" and cell["lost"]}
+    matrix = [test_case for test_case in test_cases if test_case["fault"] is not None]
+    assert {(test_case["mode"], test_case["fault"]) for test_case in matrix} == {
+        (m, f) for m in MODES for f in COLUMNS
+    }
+    assert all(test_case["acknowledged"] > 50 for test_case in matrix if test_case["applies"])
+    assert all(test_case["failovers"] for test_case in matrix if test_case["fault"] == "primary-destroyed")
+    losing = {
+        test_case["mode"]
+        for test_case in matrix
+        if test_case["fault"] == "primary-destroyed" and test_case["lost"]
+    }
     assert losing == {"async"}
-    textbook = {cell["name"]: cell for cell in cells if cell["name"][0].isdigit()}
-    assert textbook.keys() >= EXAMPLES
-    for name, cell in textbook.items():
-        assert cell["forbidden"] == 0
-        assert (cell["permitted"] > 0) is (name in LOSING), f"{name}: {cell['permitted']} lost"
-        assert cell["rpo"]["operations"] == cell["lost"]
+    example = {test_case["name"]: test_case for test_case in test_cases if test_case["name"][0].isdigit()}
+    assert example.keys() >= EXAMPLES
+    for name, test_case in example.items():
+        assert test_case["forbidden"] == 0
+        assert (test_case["permitted"] > 0) is (name in LOSING), f"{name}: {test_case['permitted']} lost"
+        assert test_case["rpo"]["operations"] == test_case["lost"]
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
     fewest, *_, more, most = rows["Copies at the acknowledgement"]
     assert (fewest, more, most) == ("1 of 3 disks", "2 of 3 disks", "3 of 3 disks")

@@ -1,4 +1,4 @@
-"""What a verification says of each mode in its first sentences, and of each cell in its tiles."""
+"""What a verification says of each mode in its first sentences, and of each test case in its tiles."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
-from harness.api.injection import Effect, Episode
+from harness.api.injection import Effect, Injection
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.result import FaultTally, Outage
 from harness.report import batch_report, batch_text
@@ -54,12 +54,12 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         ),
         (
             {"verdict": Verdict.FAILED},
-            "loses no acknowledged write in 1 failure; it breaks another promise in primary-destroyed",
+            "loses no acknowledged write in 1 failure; it breaks another guarantee in primary-destroyed",
         ),
         (
             {"verdict": Verdict.FAILED, "lost": 7, "permitted": 7},
             "loses acknowledged writes in primary-destroyed (7 lost, permitted); "
-            "it breaks another promise in primary-destroyed",
+            "it breaks another guarantee in primary-destroyed",
         ),
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
@@ -73,13 +73,13 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         (None, UNKNOWN),
     ],
 )
-def test_a_failure_counts_as_harmless_only_if_its_cell_passed_and_losses_were_looked_for(
+def test_a_failure_counts_as_harmless_only_if_its_test_case_passed_and_losses_were_looked_for(
     last: dict[str, Any] | None, sentence: str
 ) -> None:
     assert conclude(last).answer.sentences == (f"async {sentence}.",)
 
 
-def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
+def test_the_control_test_case_does_not_count_as_a_passed_failure() -> None:
     plan = replace(PLAN, fault_scenarios=("none",))
     assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
     assert conclude(None, plan).answer.sentences == ("async passed no failure; Acked could not judge none.",)
@@ -88,26 +88,26 @@ def test_the_control_cell_does_not_count_as_a_passed_failure() -> None:
 @pytest.mark.parametrize(
     ("plan", "last", "headline"),
     [
-        (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its promise"),
+        (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its guarantee"),
         (
             Plan(modes=(Mode.ASYNC, Mode.SYNC)),
             {"verdict": Verdict.FAILED},
-            "in 16 of 16 failures, each of 2 modes kept its promise; 1 run broke its promise: sync-latency",
+            "in 16 of 16 failures, each of 2 modes kept its guarantee; 1 run broke its guarantee: sync-latency",
         ),
         (
             replace(PLAN, modes=(Mode.ASYNC, Mode.SYNC)),
             None,
-            "in 1 of 2 failures, each of 2 modes kept its promise; 1 run was not run: sync-primary-destroyed",
+            "in 1 of 2 failures, each of 2 modes kept its guarantee; 1 run was not run: sync-primary-destroyed",
         ),
         (
             PLAN,
             {"lost": 7, "permitted": 7},
-            "in 2 of 2 failures, async kept its promise; async had permitted losses",
+            "in 2 of 2 failures, async kept its guarantee; async had permitted losses",
         ),
         (
             replace(PLAN, faults=("kill:all",)),
             {},
-            "in 2 of 2 failures, async kept its promise; 1 of 1 other run kept its promise",
+            "in 2 of 2 failures, async kept its guarantee; 1 of 1 other run kept its guarantee",
         ),
         (replace(PLAN, fault_scenarios=("none",)), {}, "no failure was tried"),
     ],
@@ -180,15 +180,15 @@ def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
     assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
 
 
-SWITCHOVER = Episode(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
+SWITCHOVER = Injection(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
 
 
 def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
     plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
-    result = conclude({"lost": 3, "permitted": 3, "episodes": (SWITCHOVER,)}, plan)
+    result = conclude({"lost": 3, "permitted": 3, "injections": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
     assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
-    headings = [row[0] for row in batch_text.all_cells(result).rows if not row[1]]
+    headings = [row[0] for row in batch_text.all_test_cases(result).rows if not row[1]]
     assert headings == ["CRASHES", "DISKS", "PLANNED WORK"]
     assert "<small>no machine failed</small>" in page
     assert re.search("writes were lost although no machine failed: [a-z_]+-switchover$", result.headline)

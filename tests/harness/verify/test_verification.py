@@ -71,7 +71,7 @@ def test_a_named_failure_that_needs_no_failover_passes_without_one(fault_scenari
 
 def test_verify_does_not_advise_adding_a_failure_that_was_not_run() -> None:
     result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-probe")))
-    assert result.without_failover == {"async": "no cell that loses the primary was judged"}
+    assert result.without_failover == {"async": "no test case that loses the primary was judged"}
 
 
 def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
@@ -88,16 +88,16 @@ def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
     assert steps(Promotable(Failover.MANUAL)) == [["partition", "power-cut", "disk-loss", "promote"]]
 
 
-def test_the_textbook_is_in_the_package() -> None:
-    files = sorted((Path(__file__).parents[3] / "nodes/systems/textbook").glob("*.yaml"))
+def test_the_example_is_in_the_package() -> None:
+    files = sorted((Path(__file__).parents[3] / "nodes/systems/examples").glob("*.yaml"))
     assert len(files) >= 30
-    assert list(matrix.textbook_texts()) == [(each.name, each.read_text()) for each in files]
+    assert list(matrix.example_texts()) == [(each.name, each.read_text()) for each in files]
 
 
 @pytest.mark.parametrize(
     ("other", "verdict", "headline"),
     [
-        ("primary-restarts", Verdict.PASSED, "in 1 of 1 failure, sync kept its promise"),
+        ("primary-restarts", Verdict.PASSED, "in 1 of 1 failure, sync kept its guarantee"),
         ("none", Verdict.INCONCLUSIVE, "no failure applies"),
     ],
 )

@@ -1,4 +1,4 @@
-"""The agent's bootstrap on a machine: its folder, its code, and its errors."""
+"""The agent's bootstrap on a machine: its directory, its code, and its errors."""
 
 import io
 import json
@@ -17,11 +17,11 @@ from nodes.backends.ssh.channel import agent_code, agent_command
 from tests.support.host_capabilities import lacks
 
 
-def begin(folder: Path, sent: bytes = b"") -> list[dict[str, object]]:
-    """Run the bootstrap on `folder` and return what it says; its input ends after `sent`."""
+def begin(directory: Path, sent: bytes = b"") -> list[dict[str, object]]:
+    """Run the bootstrap on `directory` and return what it says; its input ends after `sent`."""
     source = Path(bootstrap.__file__).read_text()
     done = subprocess.run(
-        [sys.executable, "-I", "-S", "-c", source, str(folder), "code", ""],
+        [sys.executable, "-I", "-S", "-c", source, str(directory), "code", ""],
         input=sent,
         capture_output=True,
         check=True,
@@ -31,8 +31,8 @@ def begin(folder: Path, sent: bytes = b"") -> list[dict[str, object]]:
     return [json.loads(line.removeprefix(bootstrap.MARK)) for line in lines]
 
 
-def names_in(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.iterdir())
+def names_in(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.iterdir())
 
 
 def agent(main: bytes) -> bytes:
@@ -41,22 +41,22 @@ def agent(main: bytes) -> bytes:
 
 
 def test_the_agent_code_is_sent_once(tmp_path: Path) -> None:
-    folder = tmp_path / "acked"
+    directory = tmp_path / "acked"
     code = agent(b"import sys; print('acked:' + '{\"argv\": 1}') if sys.argv[1] == 'attach' else None")
-    assert begin(folder, code) == [{"cached": False}, {"ready": True}, {"argv": 1}]
-    assert begin(folder, b"0\n") == [{"cached": True}, {"ready": True}, {"argv": 1}]
-    assert folder.stat().st_mode & 0o777 == 0o700
-    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+    assert begin(directory, code) == [{"cached": False}, {"ready": True}, {"argv": 1}]
+    assert begin(directory, b"0\n") == [{"cached": True}, {"ready": True}, {"argv": 1}]
+    assert directory.stat().st_mode & 0o777 == 0o700
+    assert names_in(directory) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
 
 
 def test_code_that_another_connection_has_unpacked_meanwhile_is_used(tmp_path: Path) -> None:
-    folder, code = tmp_path / "acked", agent(b"")
-    begin(folder, code)
-    assert begin(folder, code)[1:] == [{"ready": True}]
-    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+    directory, code = tmp_path / "acked", agent(b"")
+    begin(directory, code)
+    assert begin(directory, code)[1:] == [{"ready": True}]
+    assert names_in(directory) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
 
 
-def test_a_folder_of_others_is_left_alone(tmp_path: Path) -> None:
+def test_a_directory_of_others_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").write_text("mine")
     (said,) = begin(tmp_path)
     assert "has something in it that Acked did not make" in str(said["error"])
@@ -64,31 +64,31 @@ def test_a_folder_of_others_is_left_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("changed", [".", "above"])
-def test_a_folder_that_others_can_change_is_not_trusted(tmp_path: Path, changed: str) -> None:
-    folder = tmp_path / "above" / "acked"
-    folder.mkdir(parents=True)
-    (folder / bootstrap.OWNER_MARKER).touch()
-    stranger = folder if changed == "." else folder.parent
+def test_a_directory_that_others_can_change_is_not_trusted(tmp_path: Path, changed: str) -> None:
+    directory = tmp_path / "above" / "acked"
+    directory.mkdir(parents=True)
+    (directory / bootstrap.OWNER_MARKER).touch()
+    stranger = directory if changed == "." else directory.parent
     stranger.chmod(0o777)
-    (said,) = begin(folder)
+    (said,) = begin(directory)
     assert said["error"] == f"others can change {stranger}: name a `directory` that only you can change"
     stranger.chmod(0o755)
     if not lacks("other users"):
         os.chown(stranger, 65534, 65534)
-        assert "others can change" in str(begin(folder)[0])
+        assert "others can change" in str(begin(directory)[0])
         os.chown(stranger, 0, 0)
-    assert begin(folder, agent(b""))[0] == {"cached": False}
+    assert begin(directory, agent(b""))[0] == {"cached": False}
 
 
 def test_a_failed_unpacking_leaves_no_files_behind(tmp_path: Path) -> None:
-    folder = tmp_path / "acked"
-    folder.mkdir()
-    (folder / bootstrap.OWNER_MARKER).touch()
-    (folder / f"agent-code-{bootstrap.boot_id()}").write_text("in the way")
-    said = begin(folder, agent(b""))
+    directory = tmp_path / "acked"
+    directory.mkdir()
+    (directory / bootstrap.OWNER_MARKER).touch()
+    (directory / f"agent-code-{bootstrap.boot_id()}").write_text("in the way")
+    said = begin(directory, agent(b""))
     assert said[0] == {"cached": False}
     assert "can't be written" in str(said[1]["error"])
-    assert names_in(folder) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
+    assert names_in(directory) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
 
 
 @pytest.mark.parametrize("sent", [b"", b"10", b"1000\nPK"])

@@ -10,35 +10,35 @@ from nodes.agent.linux import programs
 
 
 @pytest.fixture
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The folder of an agent that has left nothing else on the host."""
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The directory of an agent that has left nothing else on the host."""
     monkeypatch.setattr(cleanup, "clean", lambda _: ())
-    folder = tmp_path / "acked"
-    (folder / "agent-code").mkdir(parents=True)
-    (folder / "agent-code" / "main.py").touch()
-    (folder / "agent.log").touch()
-    (folder / OWNER_MARKER).touch()
-    return folder
+    directory = tmp_path / "acked"
+    (directory / "agent-code").mkdir(parents=True)
+    (directory / "agent-code" / "main.py").touch()
+    (directory / "agent.log").touch()
+    (directory / OWNER_MARKER).touch()
+    return directory
 
 
-def test_healing_removes_the_agent_folder(folder: Path) -> None:
-    cleanup.heal(folder)
-    assert not folder.exists()
+def test_healing_removes_the_agent_directory(directory: Path) -> None:
+    cleanup.heal(directory)
+    assert not directory.exists()
 
 
 def test_the_owner_marker_stays_if_another_harness_arrives_during_cleanup(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
+    directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unlink = Path.unlink
 
     def comes(path: Path, *, missing_ok: bool = False) -> None:
         unlink(path, missing_ok=missing_ok)
         if path.name == OWNER_MARKER:
-            (folder / "agent-new").mkdir()
+            (directory / "agent-new").mkdir()
 
     monkeypatch.setattr(Path, "unlink", comes)
-    cleanup.heal(folder)
-    assert sorted(path.name for path in folder.iterdir()) == ["agent-new", OWNER_MARKER]
+    cleanup.heal(directory)
+    assert sorted(path.name for path in directory.iterdir()) == ["agent-new", OWNER_MARKER]
 
 
 def test_a_host_without_the_programs_for_faults_is_clean(

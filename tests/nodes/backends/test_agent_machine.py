@@ -74,9 +74,9 @@ def download_all(agent: Played, to: Path) -> dict[str, bytes]:
     return there(to)
 
 
-def there(folder: Path) -> dict[str, bytes]:
-    files = [path for path in folder.rglob("*") if path.is_file()]
-    return {str(path.relative_to(folder)): path.read_bytes() for path in files}
+def there(directory: Path) -> dict[str, bytes]:
+    files = [path for path in directory.rglob("*") if path.is_file()]
+    return {str(path.relative_to(directory)): path.read_bytes() for path in files}
 
 
 def test_many_small_files_are_read_at_the_same_time(tmp_path: Path) -> None:
@@ -131,7 +131,7 @@ def test_a_copy_that_is_broken_off_leaves_no_part_of_a_file(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("path", ["../out", "a//b", "./a"])
-def test_file_names_that_lead_outside_the_folder_are_not_downloaded(tmp_path: Path, path: str) -> None:
+def test_file_names_that_lead_outside_the_directory_are_not_downloaded(tmp_path: Path, path: str) -> None:
     with pytest.raises(NodeError, match="unsafe name"):
         download_all(Played({path: b"x"}), tmp_path / "to")
     assert not there(tmp_path)

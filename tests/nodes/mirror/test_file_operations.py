@@ -1,4 +1,4 @@
-"""Random file operations give the same results on the mount and on a plain folder, and the copy follows."""
+"""Random file operations give the same results on the mount and on a plain directory, and the copy follows."""
 
 import mmap
 import os
@@ -24,7 +24,7 @@ FLAGS = st.sampled_from([0, os.O_EXCL, os.O_TRUNC, os.O_APPEND, os.O_DSYNC])
 
 
 class Files:
-    """A folder, and the files that are open in it."""
+    """A directory, and the files that are open in it."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -93,7 +93,7 @@ def machine(mount: Path, copy: Path, plain: Path) -> type[RuleBasedStateMachine]
             self.do(lambda files: os.ftruncate(files.file(slot), length))
 
         @rule(path=PATHS)
-        def make_folder(self, path: str) -> None:
+        def make_directory(self, path: str) -> None:
             self.do(lambda files: (files.root / path).mkdir(0o750))
 
         @rule(path=PATHS, call=st.sampled_from([os.unlink, os.rmdir]))
@@ -115,9 +115,9 @@ def machine(mount: Path, copy: Path, plain: Path) -> type[RuleBasedStateMachine]
 
         @rule()
         def flush_and_compare(self) -> None:
-            folder = os.open(mount, os.O_RDONLY)
-            os.fsync(folder)
-            os.close(folder)
+            directory = os.open(mount, os.O_RDONLY)
+            os.fsync(directory)
+            os.close(directory)
             assert tree(copy) == tree(plain)
             assert tree(mount) == tree(plain)
 
@@ -133,7 +133,7 @@ def machine(mount: Path, copy: Path, plain: Path) -> type[RuleBasedStateMachine]
     return Operations
 
 
-def test_the_mount_the_copy_and_a_plain_folder_agree(tmp_path: Path) -> None:
+def test_the_mount_the_copy_and_a_plain_directory_agree(tmp_path: Path) -> None:
     (tmp_path / "plain").mkdir()
     with running(tmp_path) as pair:
         operations = machine(pair.mount(A), pair.files(B), tmp_path / "plain")

@@ -65,7 +65,7 @@ def test_a_caller_without_the_secret_is_refused(pair: Pair) -> None:
     with contextlib.closing(Connection(socket.create_connection((B, pair.port)), B, 20)) as line:
         assert set(line.ask({"op": "status"})) == {"id", "nonce"}
         with pytest.raises(ConnectionError, match=r"closed|reset"):
-            line.ask({"proof": "x" * 1000})
+            line.ask({"evidence": "x" * 1000})
 
 
 def test_an_impostor_can_neither_read_nor_relay_nor_reflect_the_proof(pair: Pair) -> None:
@@ -76,10 +76,10 @@ def test_an_impostor_can_neither_read_nor_relay_nor_reflect_the_proof(pair: Pair
             contextlib.closing(Connection(socket.create_connection((B, pair.port)), B, 20)) as side,
         ):
             caller.send(frame(side.ask(nonce := caller.receive()[0])))
-            caller.send(frame(proof := caller.receive()[0]))
-            assert SECRET not in f"{nonce}{proof}"
+            caller.send(frame(evidence := caller.receive()[0]))
+            assert SECRET not in f"{nonce}{evidence}"
             with pytest.raises(ConnectionRefusedError, match="wrong secret"):
-                side.ask(proof)
+                side.ask(evidence)
             with pytest.raises(PermissionError, match="another secret"):
                 call.result(60)
 
@@ -262,7 +262,7 @@ def test_data_that_others_can_reach_is_refused_until_the_printed_command_has_run
 
 
 @pytest.mark.parametrize("name", ["data", "data/files", "data/state", "mount"])
-def test_a_link_in_place_of_an_own_file_or_folder_is_refused(tmp_path: Path, name: str) -> None:
+def test_a_link_in_place_of_an_own_file_or_directory_is_refused(tmp_path: Path, name: str) -> None:
     (outside := tmp_path / "outside").mkdir(0o700)
     (link := tmp_path / A / name).parent.mkdir(0o700, parents=True)
     link.symlink_to(outside / "file" if link.name == "state" else outside)
@@ -279,7 +279,7 @@ def test_a_side_whose_files_are_gone_is_blank_and_refuses_a_plain_force(tmp_path
         assert pair.ask(B)["text"] == "waiting (its copy is blank)"
 
 
-def test_the_application_never_starts_in_the_bare_folder(tmp_path: Path) -> None:
+def test_the_application_never_starts_in_the_bare_directory(tmp_path: Path) -> None:
     with running(tmp_path, application=["sh", "-c", "echo ran >> log; sync log"]) as pair:
         wait_until((pair.files(B) / "log").exists, "the first run")
         point = tmp_path / A / "mount"

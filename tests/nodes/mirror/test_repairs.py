@@ -1,4 +1,4 @@
-"""Repairs make any copy equal to the primary's folder, whatever the application changes meanwhile."""
+"""Repairs make any copy equal to the primary's directory, whatever the application changes meanwhile."""
 
 import contextlib
 import os
@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from nodes.mirror.files import BLOCK, Change, MirroredFolder, block_hash
+from nodes.mirror.files import BLOCK, Change, MirroredDirectory, block_hash
 from nodes.mirror.primary import Repairs
 from tests.support.effort import size
 from tests.support.mirror_pair import tree
@@ -33,18 +33,18 @@ CHANGES = st.one_of(
 ).map(lambda fields: Change(*fields))
 
 
-def folder(root: Path, content: bytes = b"", changes: Iterable[Change] = ()) -> MirroredFolder:
+def directory(root: Path, content: bytes = b"", changes: Iterable[Change] = ()) -> MirroredDirectory:
     (root / "d").mkdir(parents=True)
     for name in ("f", "g", "d/f"):
         (root / name).write_bytes(content + name.encode())
-    made = MirroredFolder(root, lambda: pytest.fail("a flush failed"))
+    made = MirroredDirectory(root, lambda: pytest.fail("a flush failed"))
     for change in changes:
         with contextlib.suppress(OSError):
             made.apply(change)
     return made
 
 
-def compare(ours: MirroredFolder, theirs: MirroredFolder) -> Repairs:
+def compare(ours: MirroredDirectory, theirs: MirroredDirectory) -> Repairs:
     entries = theirs.entries()
     hashes = {path: b"".join(map(block_hash, theirs.blocks(path))) for path in entries if entries[path].size}
     return Repairs(ours, entries, hashes)
@@ -56,7 +56,7 @@ def test_any_copy_becomes_equal_while_the_application_works(
     own: list[Change], other: list[Change], meanwhile: list[Change | None]
 ) -> None:
     with tempfile.TemporaryDirectory() as name:
-        ours, theirs = folder(Path(name, "a"), b"new", own), folder(Path(name, "b"), b"old", other)
+        ours, theirs = directory(Path(name, "a"), b"new", own), directory(Path(name, "b"), b"old", other)
         repairs = compare(ours, theirs)
         sent = list(repairs.first)
         for change in meanwhile:
@@ -76,8 +76,8 @@ def test_any_copy_becomes_equal_while_the_application_works(
 
 def test_only_the_blocks_that_differ_are_sent(tmp_path: Path) -> None:
     content = os.urandom(40 * BLOCK)
-    ours = folder(tmp_path / "a", content, [Change("write", "/g", (33 * BLOCK + 5,), b"changed")])
-    repairs = compare(ours, folder(tmp_path / "b", content))
+    ours = directory(tmp_path / "a", content, [Change("write", "/g", (33 * BLOCK + 5,), b"changed")])
+    repairs = compare(ours, directory(tmp_path / "b", content))
     sent = list(repairs.first)
     while not repairs.done:
         sent += repairs.step()
@@ -94,17 +94,17 @@ def test_only_the_blocks_that_differ_are_sent(tmp_path: Path) -> None:
         Change("symlink", "/link", ("..",)),
     ],
 )
-def test_no_change_reaches_beyond_the_folder(tmp_path: Path, change: Change) -> None:
+def test_no_change_reaches_beyond_the_directory(tmp_path: Path, change: Change) -> None:
     for name in ("outside", "a-outside"):
         (tmp_path / name).write_text("mine")
-    made, before = folder(tmp_path / "a"), tree(tmp_path)
-    with pytest.raises(OSError, match=r"leaves the folder|unknown call"):
+    made, before = directory(tmp_path / "a"), tree(tmp_path)
+    with pytest.raises(OSError, match=r"leaves the directory|unknown call"):
         made.apply(change)
     assert tree(tmp_path) == before
 
 
 def test_no_rename_makes_a_path_too_long_to_use(tmp_path: Path) -> None:
-    made, deep = folder(tmp_path), "/".join(["x" * 250] * 9)
+    made, deep = directory(tmp_path), "/".join(["x" * 250] * 9)
     for top in ("one", "two"):
         (tmp_path / top / deep).mkdir(parents=True)
     with pytest.raises(OSError, match="too long"):
@@ -113,7 +113,7 @@ def test_no_rename_makes_a_path_too_long_to_use(tmp_path: Path) -> None:
 
 
 def test_the_limit_on_paths_counts_bytes(tmp_path: Path) -> None:
-    made, path = folder(tmp_path), ""
+    made, path = directory(tmp_path), ""
     for name in ["a" * 80, *["x" * 245] * 16]:
         made.apply(Change("create", path := f"{path}/{name}", (stat.S_IFDIR | 0o700, *OWNER)))
     for change in (
@@ -126,10 +126,10 @@ def test_the_limit_on_paths_counts_bytes(tmp_path: Path) -> None:
     assert path in made.reload()
 
 
-@pytest.mark.parametrize("path", ["/to-folder/d/f", "/to-folder/f", "/to-file"])
+@pytest.mark.parametrize("path", ["/to-directory/d/f", "/to-directory/f", "/to-file"])
 def test_no_change_follows_a_link_in_any_part_of_its_path(tmp_path: Path, path: str) -> None:
-    made, _ = folder(tmp_path / "a"), folder(outside := tmp_path / "outside")
-    (tmp_path / "a/to-folder").symlink_to(outside)
+    made, _ = directory(tmp_path / "a"), directory(outside := tmp_path / "outside")
+    (tmp_path / "a/to-directory").symlink_to(outside)
     (tmp_path / "a/to-file").symlink_to(outside / "f")
     before = tree(outside)
     for change in (
@@ -138,7 +138,7 @@ def test_no_change_follows_a_link_in_any_part_of_its_path(tmp_path: Path, path: 
         Change("chmod", path, (0o777,)),
         Change("chown", path, (7, 7)),
         Change("create", f"{path}-file", (stat.S_IFREG, *OWNER)),
-        Change("create", f"{path}-folder", (stat.S_IFDIR | 0o700, *OWNER)),
+        Change("create", f"{path}-directory", (stat.S_IFDIR | 0o700, *OWNER)),
         Change("rename", path, ("/f",)),
         Change("rename", "/g", (path,)),
         Change("unlink", path),
@@ -148,8 +148,8 @@ def test_no_change_follows_a_link_in_any_part_of_its_path(tmp_path: Path, path: 
         assert tree(outside) == before, change
 
 
-def test_a_link_in_the_folder_is_refused_by_its_name(tmp_path: Path) -> None:
-    made = folder(tmp_path)
+def test_a_link_in_the_directory_is_refused_by_its_name(tmp_path: Path) -> None:
+    made = directory(tmp_path)
     (tmp_path / "d" / "link").symlink_to("/etc")
     with pytest.raises(OSError, match=r"can't be mirrored.*d/link"):
         made.entries()
@@ -158,5 +158,5 @@ def test_a_link_in_the_folder_is_refused_by_its_name(tmp_path: Path) -> None:
 def test_a_failed_flush_is_reported_before_it_is_raised(tmp_path: Path) -> None:
     failures: list[bool] = []
     with Path(os.devnull).open("rb") as unflushable, pytest.raises(OSError, match="Invalid argument"):
-        MirroredFolder(tmp_path, lambda: failures.append(True)).flush(unflushable.fileno(), data_only=True)
+        MirroredDirectory(tmp_path, lambda: failures.append(True)).flush(unflushable.fileno(), data_only=True)
     assert failures == [True]

@@ -31,8 +31,8 @@ def opened(path: Path) -> MetaFile:
     return MetaFile(path, files=FILES, identity=next(IDENTITIES))
 
 
-def open_storage(folder: Path, settings: NodeSettings) -> Storage:
-    return Storage(folder, settings, files=FILES, identity=next(IDENTITIES))
+def open_storage(directory: Path, settings: NodeSettings) -> Storage:
+    return Storage(directory, settings, files=FILES, identity=next(IDENTITIES))
 
 
 def test_a_blank_disk_gets_an_identity_that_stays(tmp_path: Path) -> None:
@@ -48,8 +48,8 @@ def test_the_identity_is_durable_by_name_before_anything_relies_on_it(tmp_path: 
     durable: list[list[str]] = []
 
     class Noting(HostFiles):
-        def sync_folder(self, folder: Path) -> None:
-            durable.append(self.names(folder))
+        def sync_directory(self, directory: Path) -> None:
+            durable.append(self.names(directory))
 
     MetaFile(tmp_path / "meta", files=Noting(), identity="x").close()
     assert durable == [["meta"]]
@@ -58,20 +58,20 @@ def test_the_identity_is_durable_by_name_before_anything_relies_on_it(tmp_path: 
 def test_the_newer_of_the_two_meta_slots_is_used(tmp_path: Path) -> None:
     file = opened(tmp_path / "meta")
     for epoch in (101, 202, 303):
-        file.save(Meta(identity="x", promised=epoch, record=RECORD))
-        assert opened(tmp_path / "meta").meta == Meta(identity="x", promised=epoch, record=RECORD)
+        file.save(Meta(identity="x", current_epoch=epoch, record=RECORD))
+        assert opened(tmp_path / "meta").meta == Meta(identity="x", current_epoch=epoch, record=RECORD)
 
 
 @pytest.mark.parametrize("slot", [0, 1])
 def test_damage_to_one_meta_slot_loses_nothing(tmp_path: Path, slot: int) -> None:
     file = opened(tmp_path / "meta")
-    file.save(Meta(identity="x", promised=101))
-    file.save(Meta(identity="x", promised=202))
+    file.save(Meta(identity="x", current_epoch=101))
+    file.save(Meta(identity="x", current_epoch=202))
     file.close()
     data = bytearray((tmp_path / "meta").read_bytes())
     data[slot * SLOT_BYTES + 20] ^= 1
     (tmp_path / "meta").write_bytes(data)
-    assert opened(tmp_path / "meta").meta.promised == 202
+    assert opened(tmp_path / "meta").meta.current_epoch == 202
 
 
 def test_two_torn_meta_slots_are_refused(tmp_path: Path) -> None:
@@ -82,16 +82,16 @@ def test_two_torn_meta_slots_are_refused(tmp_path: Path) -> None:
         open_storage(tmp_path, settings)
 
 
-def snapshot(folder: Path) -> Path:
+def snapshot(directory: Path) -> Path:
     state = KeyValueState()
     state.apply({"op": "append", "key": "l", "element": 1})
     state.apply({"op": "add", "key": "s", "element": "x"})
     state.apply({"op": "put", "key": "p", "value": None, "session": "c", "seq": 1})
-    writer = SnapshotWriter(folder, 3, [(101, 1, 2), (203, 3, 3)], files=FILES)
+    writer = SnapshotWriter(directory, 3, [(101, 1, 2), (203, 3, 3)], files=FILES)
     for row in state.freeze():
         writer.rows([row])
     writer.finish()
-    return folder / "snapshot"
+    return directory / "snapshot"
 
 
 def test_a_snapshot_comes_back_whole(tmp_path: Path) -> None:

@@ -40,7 +40,7 @@ def test_a_vote_is_for_a_log_at_least_as_recent(log: tuple[int, int], granted: b
 def test_a_vote_is_saved_and_granted_only_once_per_epoch() -> None:
     lone = Lone("n1", 101)
     assert vote(lone, "n2", ask(502, (101, 1))).granted
-    assert [meta.promised for meta in lone.saved()] == [502]
+    assert [meta.current_epoch for meta in lone.saved()] == [502]
     assert not vote(lone, "n3", ask(403, (101, 1)), 2 * LATER).granted
     assert not vote(lone, "n2", ask(502, (101, 1)), 2 * LATER).granted
 
@@ -57,7 +57,7 @@ def test_an_epoch_belongs_to_one_candidate() -> None:
 
 
 def test_a_new_disk_has_no_vote() -> None:
-    meta = fx.Meta(identity="another disk", promised=101, record=record_of("n1", "n2", "n3"))
+    meta = fx.Meta(identity="another disk", current_epoch=101, record=record_of("n1", "n2", "n3"))
     assert "disk is new" in vote(Lone("n1", 101, meta=meta), "n2", ask(502, (101, 1))).reason
 
 
@@ -86,10 +86,10 @@ def test_an_old_primarys_heartbeat_is_answered_with_the_newer_epoch() -> None:
     vote(lone, "n2", ask(502, (101, 1)))
     lone.hear("n3", beat(203), LATER + 1)
     (reply,) = lone.sent(ms.HeartbeatReply, "n3")
-    assert reply.promised == 502
+    assert reply.current_epoch == 502
     assert lone.node.core.heard_of == "n2"
     lone.hear("n3", beat(603), LATER + 2)
-    assert [meta.promised for meta in lone.saved()] == [603], (
+    assert [meta.current_epoch for meta in lone.saved()] == [603], (
         "and a new one is remembered before it is answered"
     )
 
@@ -111,13 +111,13 @@ def test_an_older_record_does_not_take_the_place_of_a_newer_one() -> None:
 # Candidates
 
 
-def grant(epoch: int, *, trial: bool, who: str, promised: int = 0) -> ms.VoteReply:
+def grant(epoch: int, *, trial: bool, who: str, current_epoch: int = 0) -> ms.VoteReply:
     return ms.VoteReply(
         epoch=epoch,
         trial=trial,
         granted=True,
         reason="",
-        promised=promised,
+        current_epoch=current_epoch,
         identity=who,
         log_epoch=0,
         log_index=0,
@@ -136,7 +136,7 @@ def test_a_candidate_holds_a_trial_first_and_counts_each_vote_once_for_its_epoch
     assert not lone.sent(ms.AskVote)
     lone.hear("n3", grant(201, trial=True, who="n3"), LATER)
     assert {one.trial for one in lone.sent(ms.AskVote)} == {False}
-    assert [meta.promised for meta in lone.saved()] == [201], (
+    assert [meta.current_epoch for meta in lone.saved()] == [201], (
         "its own vote is durable before it asks for others"
     )
     for peer in ("n2", "n3", "n4"):
@@ -159,7 +159,7 @@ def test_the_third_site_never_stands_for_election(name: str, stands: bool) -> No
 
 
 def test_a_node_with_a_new_disk_does_not_stand_for_election() -> None:
-    meta = fx.Meta(identity="another disk", promised=101, record=record_of("n1", "n2", "n3"))
+    meta = fx.Meta(identity="another disk", current_epoch=101, record=record_of("n1", "n2", "n3"))
     lone = Lone("n1", 101, meta=meta)
     lone.node.tick(LATER)
     lone.drain(LATER)
@@ -203,7 +203,7 @@ def test_a_force_promoted_node_stays_down_after_hearing_of_a_later_epoch() -> No
     assert isinstance(lone.node.role, Primary)
     epoch = lone.node.role.epoch
     record = lone.node.role.protection.record
-    lone.hear("n3", beat_reply(epoch, LATER, record, identity="n3", promised=epoch + 2), LATER)
+    lone.hear("n3", beat_reply(epoch, LATER, record, identity="n3", current_epoch=epoch + 2), LATER)
     for now in (2 * LATER, 3 * LATER):
         lone.node.tick(now)
         lone.drain(now)
@@ -222,7 +222,7 @@ def test_a_force_promoted_node_stays_down_after_hearing_of_a_later_epoch() -> No
 def test_an_operator_promotes_no_node_that_lacks_acknowledged_writes_but_by_force(
     identity: str, in_sync: tuple[str, ...] | None, why: str | None
 ) -> None:
-    meta = fx.Meta(identity=identity, promised=101, record=record_of("n1", "n2", "n3", in_sync=in_sync))
+    meta = fx.Meta(identity=identity, current_epoch=101, record=record_of("n1", "n2", "n3", in_sync=in_sync))
     lone = Lone("n1", 101, meta=meta, mode=Mode.SYNC, failover=Failover.MANUAL, degrade_after_ns=1 * S)
     lone.node.request(1, {"op": "promote"}, LATER)
     lone.drain(LATER)

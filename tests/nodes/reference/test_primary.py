@@ -177,7 +177,7 @@ def test_without_a_lease_nothing_is_acknowledged_and_nothing_read() -> None:
 def test_a_primary_that_hears_of_a_later_epoch_steps_down_and_leaves_its_writes_in_doubt() -> None:
     lone, primary = serving(Mode.QUORUM, failover=Failover.MANUAL)
     write(lone)
-    lone.hear("n3", beat_reply(201, NOW, primary.protection.record, identity="n3", promised=302), NOW)
+    lone.hear("n3", beat_reply(201, NOW, primary.protection.record, identity="n3", current_epoch=302), NOW)
     assert not isinstance(lone.node.role, Primary)
     answer = lone.answers()[1]
     assert (answer["ok"], answer["sure"]) == (False, False)

@@ -66,7 +66,7 @@ def test_in_memory_mode_a_replica_confirms_first_and_flushes_soon() -> None:
 
 
 def test_in_memory_mode_a_replica_with_a_new_disk_flushes_at_once() -> None:
-    new = fx.Meta(identity="new", promised=101, record=record_of("n1", "n2", "n3"))
+    new = fx.Meta(identity="new", current_epoch=101, record=record_of("n1", "n2", "n3"))
     lone, stream = following(101, mode=Mode.SEMI_SYNC_MEMORY, meta=new)
     append(lone, stream, (101, 1), 202)
     assert any(isinstance(one, fx.FlushLog) for one in lone.done)

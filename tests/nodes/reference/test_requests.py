@@ -90,9 +90,9 @@ def test_an_operation_that_is_no_name_is_refused(op: Any) -> None:
     assert lone.answers()[1]["error"] == f"there is no operation {op!r}"
 
 
-def epoch_after_promotion(*, force: bool, wall_ns: int, promised: int = 0) -> int:
+def epoch_after_promotion(*, force: bool, wall_ns: int, current_epoch: int = 0) -> int:
     """Return the epoch that n2 begins when an operator promotes it."""
-    lone = Lone("n2", promised, failover=Failover.MANUAL, wall_ns=wall_ns)
+    lone = Lone("n2", current_epoch, failover=Failover.MANUAL, wall_ns=wall_ns)
     lone.node.request(1, {"op": "promote", "force": force}, S)
     lone.drain(S)
     epoch: int = lone.answers()[1]["epoch"]
@@ -107,7 +107,7 @@ def test_a_promoted_node_derives_from_its_clock_an_epoch_above_any_forgotten_one
     first = epoch_after_promotion(force=force, wall_ns=YEAR_2000_NS + 7 * S)
     assert first == 700_002
     assert epoch_after_promotion(force=force, wall_ns=YEAR_2000_NS + 7 * S + MS) == 700_102
-    assert epoch_after_promotion(force=force, wall_ns=YEAR_2000_NS + 7 * S, promised=800_001) == 800_102, (
-        "what it knows counts"
-    )
-    assert epoch_after_promotion(force=force, wall_ns=0, promised=301) == 402, "a clock may be wrong"
+    assert (
+        epoch_after_promotion(force=force, wall_ns=YEAR_2000_NS + 7 * S, current_epoch=800_001) == 800_102
+    ), "what it knows counts"
+    assert epoch_after_promotion(force=force, wall_ns=0, current_epoch=301) == 402, "a clock may be wrong"

@@ -28,8 +28,8 @@ ROOT = Path(__file__).parents[3]
 class Nodes:
     """A cluster of processes."""
 
-    def __init__(self, folder: Path, count: int, *options: str) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, count: int, *options: str) -> None:
+        self.directory = directory
         self.addresses = {f"n{i}": ("127.0.0.1", port) for i, port in enumerate(free_ports(count), 1)}
         self._options = options
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -37,8 +37,11 @@ class Nodes:
 
     def start(self, name: str, *more: str) -> subprocess.Popen[bytes]:
         members = [f"--member={n}={host}:{port}" for n, (host, port) in self.addresses.items()]
-        argv = [sys.executable, "-m", "nodes.reference", "--name", name, "--data", str(self.folder / name)]
-        with (self.folder / f"{name}.err").open("ab") as err, (self.folder / f"{name}.out").open("ab") as out:
+        argv = [sys.executable, "-m", "nodes.reference", "--name", name, "--data", str(self.directory / name)]
+        with (
+            (self.directory / f"{name}.err").open("ab") as err,
+            (self.directory / f"{name}.out").open("ab") as out,
+        ):
             process = subprocess.Popen(
                 [*argv, *members, *self._options, *more], stderr=err, stdout=out, cwd=ROOT
             )
@@ -51,7 +54,7 @@ class Nodes:
         self.processes[name].wait()
 
     def errors(self, name: str) -> str:
-        return (self.folder / f"{name}.err").read_text()
+        return (self.directory / f"{name}.err").read_text()
 
     def stop(self) -> None:
         for process in self._started:
@@ -250,7 +253,7 @@ def test_a_damaged_log_is_refused_until_the_node_starts_with_resync(
     asyncio.run(main())
 
 
-def test_two_processes_do_not_share_a_folder(nodes: Callable[..., Nodes]) -> None:
+def test_two_processes_do_not_share_a_directory(nodes: Callable[..., Nodes]) -> None:
     async def main() -> None:
         cluster = nodes(1)
         await cluster.found()
@@ -384,8 +387,8 @@ def test_a_full_disk_refuses_writes_and_takes_them_again_when_there_is_room(tmp_
     """A node on a file system of 20 MB that something else fills."""
     (port,) = free_ports(1)
     script = 'mount -t tmpfs -o size=20m none "$1" && shift && exec "$@"'
-    folder = tmp_path / "disk"
-    folder.mkdir()
+    directory = tmp_path / "disk"
+    directory.mkdir()
     argv = [sys.executable, "-m", "nodes.reference", "--name", "n1", f"--member=n1=127.0.0.1:{port}"]
     process = subprocess.Popen(
         [
@@ -395,17 +398,17 @@ def test_a_full_disk_refuses_writes_and_takes_them_again_when_there_is_room(tmp_
             "-c",
             script,
             "-",
-            str(folder),
+            str(directory),
             *argv,
             "--data",
-            f"{folder}/n1",
+            f"{directory}/n1",
             "--mode",
             "async",
         ],
         cwd=ROOT,
         stderr=subprocess.PIPE,
     )
-    inside = Path(f"/proc/{process.pid}/root{folder}")
+    inside = Path(f"/proc/{process.pid}/root{directory}")
 
     async def main() -> None:
         client = StoreClient({"n1": ("127.0.0.1", port)}, timeout_s=2)

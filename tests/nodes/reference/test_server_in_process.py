@@ -20,14 +20,14 @@ from tests.support.reference.loopback import eventually, free_ports
 
 
 class Made:
-    """A server of a cluster of one, on a real folder."""
+    """A server of a cluster of one, on a real directory."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         (self.port,) = free_ports(1)
         member = Member(name="n1", host="127.0.0.1", port=self.port)
         settings = NodeSettings(name="n1", members=(member,), mode=Mode.ASYNC)
         self.host = ThreadedHost(lambda _: None)
-        self.storage = Storage(folder, settings, files=self.host.files, identity="disk")
+        self.storage = Storage(directory, settings, files=self.host.files, identity="disk")
         self.server = Server(settings, self.storage, host=self.host)
 
     async def use(self, what: Callable[[StoreClient], Awaitable[None]]) -> None:

@@ -101,6 +101,6 @@ def test_a_successor_that_loses_power_during_its_election_resumes_with_the_whole
     world = busy_world(2, mode=Mode.SEMI_SYNC_MEMORY, failover=Failover.MANUAL, flush_every_ns=60 * S)
     voter = world.nodes["n1"].core
     world.ask("n1", {"op": "switchover", "to": "n2"}, lambda _: None)
-    world.until(lambda: voter.settings.leads("n2", voter.meta.promised), step_ns=MS // 100)
+    world.until(lambda: voter.settings.leads("n2", voter.meta.current_epoch), step_ns=MS // 100)
     world.power_cut("n2")
     assert not lost(world)

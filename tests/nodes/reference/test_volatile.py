@@ -15,7 +15,7 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the file that names the start of the kernel; words are kept beside it."""
     start = tmp_path / "boot_id"
     start.write_text("one\n")
-    monkeypatch.setattr(host, "_FOLDER", tmp_path)
+    monkeypatch.setattr(host, "_DIRECTORY", tmp_path)
     monkeypatch.setattr(host, "_BOOT_ID", start)
     return start
 
@@ -31,7 +31,7 @@ def test_a_marker_stays_until_it_is_discarded(start: Path) -> None:
     assert "a" not in MARKERS
 
 
-def test_markers_in_a_folder_that_survives_power_cuts_are_ignored(start: Path) -> None:
+def test_markers_in_a_directory_that_survives_power_cuts_are_ignored(start: Path) -> None:
     MARKERS.add("a")
     start.write_text("two\n")
     assert "a" not in MARKERS
@@ -40,7 +40,7 @@ def test_markers_in_a_folder_that_survives_power_cuts_are_ignored(start: Path) -
 
 
 def test_no_marker_is_remembered_if_none_can_be_stored(start: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host, "_FOLDER", start / "none")
+    monkeypatch.setattr(host, "_DIRECTORY", start / "none")
     MARKERS.add("a")
     assert "a" not in MARKERS
 

@@ -21,8 +21,8 @@ def frames(first: int, count: int, *, epoch: int = 101, size: int = 40) -> tuple
     )
 
 
-def opened(folder: Path) -> Wal:
-    return Wal(folder / "log", files=HostFiles(), segment_bytes=SEGMENT)
+def opened(directory: Path) -> Wal:
+    return Wal(directory / "log", files=HostFiles(), segment_bytes=SEGMENT)
 
 
 def durably(wal: Wal, written: tuple[bytes, ...]) -> None:
@@ -31,8 +31,8 @@ def durably(wal: Wal, written: tuple[bytes, ...]) -> None:
     wal.synced(position(written[-1])[0])
 
 
-def segments(folder: Path) -> list[Path]:
-    return sorted((folder / "log").glob("*.log"))
+def segments(directory: Path) -> list[Path]:
+    return sorted((directory / "log").glob("*.log"))
 
 
 def test_a_fresh_log_is_empty_and_starts_at_one(tmp_path: Path) -> None:
@@ -360,11 +360,11 @@ STEP = st.one_of(
 def test_synced_entries_survive_any_crash(
     tmp_path_factory: pytest.TempPathFactory, steps: list[tuple[str, int]]
 ) -> None:
-    folder = tmp_path_factory.mktemp("wal")
-    wal, model, durable, epoch = opened(folder), [], 0, 101
+    directory = tmp_path_factory.mktemp("wal")
+    wal, model, durable, epoch = opened(directory), [], 0, 101
 
     def mark() -> tuple[Path, int]:
-        return segments(folder)[-1], SEGMENT - wal.remaining_bytes
+        return segments(directory)[-1], SEGMENT - wal.remaining_bytes
 
     safe = mark()
     for step, number in steps:
@@ -386,7 +386,7 @@ def test_synced_entries_survive_any_crash(
             if step == "tear":
                 tear(mark(), safe, number)
             wal.close()
-            wal = opened(folder)
+            wal = opened(directory)
             assert wal.found.frames == model[: wal.found.last]
             assert wal.found.last >= durable
             model = list(wal.found.frames)

@@ -16,7 +16,7 @@ NODES = ("n1", "n2", "n3")
 
 
 @pytest.fixture(autouse=True)
-def in_own_folder(tmp_path, monkeypatch):
+def in_own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
@@ -98,12 +98,12 @@ def test_includes_are_read_in_place_and_in_order():
 
 def test_an_absolute_include_prefers_the_copy_beside_the_file_and_is_otherwise_named(tmp_path_factory):
     host = tmp_path_factory.mktemp("etc") / "conf.d"
-    for folder, delay in ((host, 1), (Path("conf.d"), 2)):
-        folder.mkdir()
-        (folder / "a.conf").write_text(f"commit_delay = {delay}")
+    for directory, delay in ((host, 1), (Path("conf.d"), 2)):
+        directory.mkdir()
+        (directory / "a.conf").write_text(f"commit_delay = {delay}")
         config = scenario("postgresql", f"include_dir '{host}'").config
         assert [line.value for line in config.taken] == [str(delay)]
-        assert config.from_host == (("my.conf:1",) if folder is host else ())
+        assert config.from_host == (("my.conf:1",) if directory is host else ())
 
 
 @pytest.mark.parametrize("files", ["[patroni.yml, live.yml]", "[live.yml, patroni.yml]"])
@@ -201,7 +201,9 @@ def test_a_plan_has_one_row_for_a_file_beside_it():
     Path("plans/p.yaml").write_text(
         "budget: 1m\nmatrix: [{scenarios: [none], systems: [{system: postgresql, config: my.conf}]}]"
     )
-    assert [cell.scenario.mode for cell in plan.load_plan(Path("plans/p.yaml")).cells] == [Mode.SEMI_SYNC]
+    assert [test_case.scenario.mode for test_case in plan.load_plan(Path("plans/p.yaml")).test_cases] == [
+        Mode.SEMI_SYNC
+    ]
 
 
 def test_other_standby_names_go_to_the_current_standbys_and_last_to_a_former_primary():

@@ -16,7 +16,7 @@ HEADS = {"mysql": "[mysqld]", "mariadb": "[mysqld]", "galera": "[galera]", "patr
 
 
 @pytest.fixture(autouse=True)
-def in_own_folder(tmp_path, monkeypatch):
+def in_own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
@@ -155,7 +155,7 @@ def test_a_setting_that_would_harm_a_replica_is_a_warning_with_its_line(system, 
 
 def test_a_server_without_wal_senders_is_not_told_to_name_standbys():
     made = assembly.system(scenario("postgresql", "max_wal_senders = 0", "nodes=1"))
-    assert not any(risk.remedy for risk in made.risks())
+    assert not any(risk.fix for risk in made.risks())
 
 
 def test_sentinel_needs_a_server_that_it_may_promote():
@@ -236,14 +236,14 @@ def test_persisted_values_that_the_server_would_ignore_do_not_vouch_for_it():
         ("mysql", "loose-debug-no-sync"),
     ],
 )
-def test_a_loose_option_of_the_other_flavor_changes_neither_contract_nor_remedy(system, line):
+def test_a_loose_option_of_the_other_flavor_changes_neither_contract_nor_fix(system, line):
     one, other = (assembly.system(scenario(system, f"log-bin\n{SEMI_SYNC}\n{each}")) for each in (line, ""))
     assert (one.contract(), list(one.risks())) == (other.contract(), list(other.risks()))
 
 
 @pytest.mark.parametrize("text", ["rpl_semi_sync_master_enabled", "loose-rpl_semi_sync_slave_enabled"])
-def test_a_remedy_keeps_the_old_words_of_semi_sync_because_the_new_plug_ins_exclude_the_old(text):
-    names = {path for risk in assembly.system(scenario("mysql", text)).risks() for path in risk.remedy}
+def test_a_fix_keeps_the_old_words_of_semi_sync_because_the_new_plugins_exclude_the_old(text):
+    names = {path for risk in assembly.system(scenario("mysql", text)).risks() for path in risk.fix}
     assert {f"parameters.{name}" for name in SEMI_SYNC.split()} <= names
 
 

@@ -16,38 +16,38 @@ from tests.support.effort import sample
 pytestmark = pytest.mark.needs("power cuts", "FUSE")
 
 
-def acked(folder: Path, *arguments: str) -> dict[str, Any]:
+def acked(directory: Path, *arguments: str) -> dict[str, Any]:
     argv = [sys.executable, "-m", "harness", *arguments, "--json"]
     result: dict[str, Any] = json.loads(
-        subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, check=False).stdout
+        subprocess.run(argv, cwd=directory, stdout=subprocess.PIPE, check=False).stdout
     )
     return result
 
 
-def cell(folder: Path, mode: str, fault_scenario: str, **settings: object) -> dict[str, Any]:
+def make_test_case(directory: Path, mode: str, fault_scenario: str, **settings: object) -> dict[str, Any]:
     changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
     options = f"--mode={mode}", f"--scenario={fault_scenario}", "--no-shrink"
-    (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
+    (found,) = acked(directory, "verify", "--system=mirror", *options, *changes)["test_cases"]
     return dict(found["example"])
 
 
 @pytest.mark.main_job
 def test_a_synchronous_mirror_keeps_every_commit(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "flush-pending", application="sqlite")
+    run = make_test_case(tmp_path, "sync", "flush-pending", application="sqlite")
     assert (run["verdict"], run["lost"]) == ("passed", 0), run
     assert "integrity" in {check["checker"] for check in run["checks"]}
 
 
 def test_commits_that_the_mirror_acknowledges_alone_count_as_degraded(tmp_path: Path) -> None:
-    run = cell(tmp_path, "sync", "replicas-down", alone_after_ms=200)
+    run = make_test_case(tmp_path, "sync", "replicas-down", alone_after_ms=200)
     assert (run["verdict"], run["lost"] > 0) == ("passed", True), run
-    (results,) = tmp_path.glob("runs/2*/cells/sync-replicas-down/results.json")
-    (figures,) = (
-        each["figures"]
+    (results,) = tmp_path.glob("runs/2*/test_cases/sync-replicas-down/results.json")
+    (statistics,) = (
+        each["statistics"]
         for each in json.loads(results.read_text())["checks"]
         if each["checker"] == "durability"
     )
-    assert figures["lost"] <= figures["degraded"] < figures["acknowledged"]
+    assert statistics["lost"] <= statistics["degraded"] < statistics["acknowledged"]
 
 
 BY_THE_MATRIX = {
@@ -58,7 +58,7 @@ BY_THE_MATRIX = {
 
 @pytest.mark.parametrize("bug", sample(BY_THE_MATRIX, ["flush-returns-before-the-other-disk"]))
 def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
-    run = cell(tmp_path, "sync", BY_THE_MATRIX[bug], bug=bug, **BUGS[bug].where.settings)
+    run = make_test_case(tmp_path, "sync", BY_THE_MATRIX[bug], bug=bug, **BUGS[bug].where.settings)
     assert (run["verdict"], run["forbidden"] > 0) == ("failed", True), run
 
 

@@ -1,4 +1,4 @@
-"""A system's YAML file: its mistakes, and how scenarios and nights name it."""
+"""A system's YAML file: its mistakes, and how scenarios and nightly runs name it."""
 
 import asyncio
 import json
@@ -60,10 +60,10 @@ def test_a_search_has_the_modes_of_the_file(file: Path) -> None:
     assert target.fuzz_target(system=str(file)).modes == (Mode.QUORUM,)
 
 
-def test_a_night_names_its_cells_after_the_file(file: Path) -> None:
+def test_a_nightly_run_names_its_test_cases_after_the_file(file: Path) -> None:
     plan = file.with_name("nightly.yaml")
     plan.write_text("{budget: 1m, matrix: [{systems: [mine.yaml], modes: [quorum], scenarios: [none]}]}")
-    assert [each.name for each in load_plan(plan).cells] == ["none.mine.quorum.local"]
+    assert [each.name for each in load_plan(plan).test_cases] == ["none.mine.quorum.local"]
 
 
 def test_a_new_client_or_a_changed_file_is_other_code(file: Path) -> None:

@@ -15,11 +15,11 @@ from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
 
 
-def simulate(folder: Path, example: str, *changes: str) -> RunResult:
+def simulate(directory: Path, example: str, *changes: str) -> RunResult:
     given = [overrides.of_set(each) for each in ("backend=sim", "workload.rate=50", *changes)]
-    folder.mkdir()
+    directory.mkdir()
     return lifecycle.perform(
-        Recording(folder, scenario_file.load(ReferenceSystem.examples / f"{example}.yaml", given))
+        Recording(directory, scenario_file.load(ReferenceSystem.examples / f"{example}.yaml", given))
     )
 
 

@@ -11,8 +11,8 @@ import pytest
 from harness.api import (
     DoesNotExist,
     Effect,
-    Episode,
     Failover,
+    Injection,
     Mode,
     OperationFailed,
     Permit,
@@ -81,7 +81,7 @@ def test_patroni_may_wait_for_fewer_standbys_but_in_strict_mode_for_one(strict, 
     ],
 )
 def test_only_a_working_patroni_fences_its_former_primary(effect, fenced):
-    faults = [Episode(id=0, fault="some", targets=("n1",), effects=(effect,), from_ns=0)]
+    faults = [Injection(id=0, fault="some", targets=("n1",), effects=(effect,), from_ns=0)]
     assert contract(PatroniSystem, "semi_sync").under(faults).fenced is fenced
     assert contract(PostgresSystem, "semi_sync", failover="automatic").under(faults).fenced
 

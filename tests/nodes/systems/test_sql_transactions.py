@@ -59,7 +59,7 @@ def test_only_an_error_of_the_commit_leaves_the_outcome_unknown(failing, error, 
         ("reference", "strict-serializable"),
     ],
 )
-def test_each_system_says_what_repeatable_read_promises(system, model):
+def test_each_system_says_what_repeatable_read_guarantees(system, model):
     text = f"{{name: a, system: {system}, mode: async, workload: bank, settings: {{isolation: repeatable-read}}}}"
     assert scenario_file.build(text, "a.yaml")[1].contract().reads.isolation == model
 

@@ -289,7 +289,7 @@ async def keys(cluster: LocalCluster) -> None:
         raise AssertionError("a link to nowhere was cut")
 
 
-async def abilities(cluster: LocalCluster) -> None:
+async def capabilities(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
     assert isinstance(n1, Killable)
     assert isinstance(n1, Pausable)
@@ -299,5 +299,7 @@ async def abilities(cluster: LocalCluster) -> None:
     assert cluster.missing["PowerControl"].startswith(
         "a machine without privileges can't mount a file system: run as root"
     )
-    assert cluster.missing["UserFolders"] == "a machine without privileges has no other users: run as root"
+    assert (
+        cluster.missing["UserDirectories"] == "a machine without privileges has no other users: run as root"
+    )
     assert (await n1.run(["id", "-u"])).stdout == b"0\n"

@@ -17,7 +17,7 @@ _WRITER = Path(__file__).with_name("disk_writer.py").read_text()
 
 
 async def say(machine: Machine, script: str) -> str:
-    """Run a script in the folder of the machine's disk, and return all that it printed."""
+    """Run a script in the directory of the machine's disk, and return all that it printed."""
     done = await machine.run(["sh", "-c", f"cd {machine.directory}\n{script}"], timeout_s=120)
     return (done.stdout + done.stderr).decode()
 

@@ -17,16 +17,16 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
-from harness.api.machine import ClusterConfig, Death
+from harness.api.machine import ClusterConfig, UnexpectedExit
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 OnCluster = Callable[..., Awaitable[None]]
-"""Takes the cluster and, if it has a second parameter, a list to which every `Death` is added."""
+"""Takes the cluster and, if it has a second parameter, a list to which every `UnexpectedExit` is added."""
 
 
 def on_cluster(
     function: OnCluster,
-    folder: Path,
+    directory: Path,
     *,
     machines: int = 3,
     ip: int = 4,
@@ -35,7 +35,7 @@ def on_cluster(
     command: Sequence[str] = (sys.executable,),
     env: Mapping[str, str] | None = None,
 ) -> None:
-    """Run `function`, of the top level of its module, with a cluster that is up in `folder`.
+    """Run `function`, of the top level of its module, with a cluster that is up in `directory`.
 
     With `faulty`, its disks can fail. `command` is what starts Python there. Raises AssertionError with all that
     it printed when it fails.
@@ -47,7 +47,7 @@ def on_cluster(
     done = subprocess.run(
         [
             *(*command, script),
-            *(source, function.__name__, str(folder), str(machines), str(ip), str(int(faulty))),
+            *(source, function.__name__, str(directory), str(machines), str(ip), str(int(faulty))),
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -96,14 +96,16 @@ def _load(source: Path) -> ModuleType:
     return module
 
 
-async def _run(function: OnCluster, folder: Path, machines: int, ip: int, *, faulty: bool) -> None:
+async def _run(function: OnCluster, directory: Path, machines: int, ip: int, *, faulty: bool) -> None:
     names = tuple(f"n{index}" for index in range(1, machines + 1))
-    deaths: list[Death] = []
+    unexpected_exits: list[UnexpectedExit] = []
     needs = None if faulty else frozenset[type]()
     cluster = LocalCluster(
-        ClusterConfig(names=names, folder=folder, ip=ip, needs=needs, on_death=deaths.append)
+        ClusterConfig(
+            names=names, directory=directory, ip=ip, needs=needs, on_unexpected_exit=unexpected_exits.append
+        )
     )
-    given = (cluster, deaths)
+    given = (cluster, unexpected_exits)
     try:
         await cluster.up()
         await function(*given[: len(inspect.signature(function).parameters)])
@@ -111,11 +113,13 @@ async def _run(function: OnCluster, folder: Path, machines: int, ip: int, *, fau
         await cluster.down()
 
 
-def main(source: str, function: str, folder: str, *numbers: str) -> None:
+def main(source: str, function: str, directory: str, *numbers: str) -> None:
     """Enter new namespaces and run `function` of the module `source` there."""
     machines, ip, faulty = map(int, numbers)
     LocalBackend.enter()
-    asyncio.run(_run(getattr(_load(Path(source)), function), Path(folder), machines, ip, faulty=bool(faulty)))
+    asyncio.run(
+        _run(getattr(_load(Path(source)), function), Path(directory), machines, ip, faulty=bool(faulty))
+    )
 
 
 if __name__ == "__main__":

@@ -57,11 +57,11 @@ class Done(NamedTuple):
 class Lab:
     """Hosts that can be logged in to. Made by `Lab.build`."""
 
-    def __init__(self, cluster: LocalCluster, folder: Path) -> None:
+    def __init__(self, cluster: LocalCluster, directory: Path) -> None:
         self.cluster = cluster
-        self.folder = folder
-        self.key = folder / "user_key"
-        self.known_hosts = folder / "known_hosts"
+        self.directory = directory
+        self.key = directory / "user_key"
+        self.known_hosts = directory / "known_hosts"
 
     @classmethod
     async def build(
@@ -73,15 +73,15 @@ class Lab:
         room: str = "400m",
     ) -> "Lab":
         """Let all machines of a local cluster be hosts; `room` is the size of each one's /var/lib."""
-        folder = Path(next(iter(cluster.machines.values())).directory).parents[2] / "lab"
-        folder.mkdir()
-        os.environ["HOME"] = str(folder / "home")
-        (folder / "home").mkdir()
-        lab = cls(cluster, folder)
+        directory = Path(next(iter(cluster.machines.values())).directory).parents[2] / "lab"
+        directory.mkdir()
+        os.environ["HOME"] = str(directory / "home")
+        (directory / "home").mkdir()
+        lab = cls(cluster, directory)
         _make_key(lab.key)
-        (folder / "authorized").write_text(lab.key.with_suffix(".pub").read_text())
+        (directory / "authorized").write_text(lab.key.with_suffix(".pub").read_text())
         lab._write_accounts(sudo_rule)
-        await feed("", "mount", "--bind", str(folder / "etc/hosts"), "/etc/hosts")
+        await feed("", "mount", "--bind", str(directory / "etc/hosts"), "/etc/hosts")
         storage = [f"address add {_STORAGE}254/24 dev {BRIDGE}"]
         storage += [
             f"neighbour replace {_STORAGE}{number} lladdr 02:00:00:00:00:01 dev {BRIDGE} nud permanent"
@@ -112,7 +112,7 @@ class Lab:
 
     def nodes_file(self, **fields: Any) -> Path:
         """Write the hosts into a file for `--nodes-file`."""
-        path = self.folder / "nodes.yaml"
+        path = self.directory / "nodes.yaml"
         written = {
             "user": "root",
             "identity": str(self.key),
@@ -132,7 +132,7 @@ class Lab:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             env={**os.environ, **(env or {})},
-            cwd=self.folder,
+            cwd=self.directory,
         )
         async with asyncio.timeout(timeout_s):
             out, err = await process.communicate()
@@ -141,8 +141,8 @@ class Lab:
 
     async def new_host_key(self, name: str) -> None:
         """Give a host another key, as when it is set up anew."""
-        (self.folder / name / "host_key").unlink()
-        _make_key(self.folder / name / "host_key")
+        (self.directory / name / "host_key").unlink()
+        _make_key(self.directory / name / "host_key")
         await self.restart_sshd(name)
 
     async def restart_sshd(self, name: str) -> None:
@@ -159,7 +159,7 @@ class Lab:
         return (await self.machine(name).run(argv)).stdout.decode()
 
     async def left_behind(self, name: str) -> str:
-        """Return what of Acked is left on a host: folders, tables of the firewall, processes, control groups."""
+        """Return what of Acked is left on a host: directories, tables of the firewall, processes, control groups."""
         script = (
             "ls -A /var/lib; ls /run | grep acked; nft list tables; ps -eo args | grep [a]cked/agent-; "
             "mount | grep /var/lib/acked; "
@@ -168,12 +168,12 @@ class Lab:
         return await self.run(name, ["sh", "-c", script])
 
     def _write_accounts(self, sudo_rule: str) -> None:
-        etc = self.folder / "etc"
+        etc = self.directory / "etc"
         etc.mkdir()
-        home = self.folder / "users" / USER
+        home = self.directory / "users" / USER
         home.mkdir(parents=True)
         os.chown(home, UID, UID)
-        for path in (self.folder, *self.folder.parents):
+        for path in (self.directory, *self.directory.parents):
             if str(path).startswith("/tmp/"):
                 path.chmod(path.stat().st_mode | 0o055)
         texts = {
@@ -192,16 +192,18 @@ class Lab:
         (etc / "hosts").write_text("\n".join(names) + "\n")
 
     async def _begin(self, machine: LocalMachine, sshd: str, room: str) -> None:
-        own = self.folder / machine.name
+        own = self.directory / machine.name
         own.mkdir()
         _make_key(own / "host_key")
         key = (own / "host_key.pub").read_text().split()
         with self.known_hosts.open("a") as file:
             file.write(f"{machine.address},{name_of(machine.name)} {key[0]} {key[1]}\n")
         (own / "sshd_config").write_text(
-            _SSHD_CONFIG.format(host_key=own / "host_key", authorized=self.folder / "authorized", more=sshd)
+            _SSHD_CONFIG.format(
+                host_key=own / "host_key", authorized=self.directory / "authorized", more=sshd
+            )
         )
-        binds = [f"mount --bind {self.folder}/etc/{name} /etc/{name}" for name in _FILES]
+        binds = [f"mount --bind {self.directory}/etc/{name} /etc/{name}" for name in _FILES]
         script = [
             f"mount -t tmpfs -o size={room},mode=755 tmpfs /var/lib",
             *binds,
@@ -218,8 +220,10 @@ class Lab:
         await self._start_sshd(machine)
 
     async def _start_sshd(self, machine: LocalMachine) -> None:
-        config = self.folder / machine.name / "sshd_config"
-        name = f"sshd-{len(list((self.folder / machine.name).iterdir()))}-{asyncio.get_running_loop().time()}"
+        config = self.directory / machine.name / "sshd_config"
+        name = (
+            f"sshd-{len(list((self.directory / machine.name).iterdir()))}-{asyncio.get_running_loop().time()}"
+        )
         ahead_s = 1000 * int(machine.name.removeprefix("n"))
         clock = [find("unshare"), "--time", "--monotonic", str(ahead_s)]
         await machine.start(name, [*clock, find_sshd(), "-D", "-e", "-f", str(config)])

@@ -17,7 +17,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.durability.classification import Breach, LossStatus
+from checkers.durability.classification import LossStatus, ViolationKind
 from checkers.durability.classifier import LossClassifier
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
@@ -86,19 +86,21 @@ def _accident(draws: Draws) -> list[FaultStep]:
 def simulate(generated: Scenario) -> RecordedRun:
     """Return the run of a scenario. The harness asks the simulated nodes as it asks real ones."""
 
-    def unjudged(recording: Recording, live: bool) -> RunResult:
-        recovered = recording.state is not None and recording.state.survivor and not recording.state.unsettled
-        return run_analysis.unjudged(
+    def unchecked_result(recording: Recording, live: bool) -> RunResult:
+        recovered = (
+            recording.state is not None and recording.state.final_primary and not recording.state.unsettled
+        )
+        return run_analysis.unchecked_result(
             recording.scenario, RunState(), Verdict.PASSED if recovered else Verdict.INCONCLUSIVE
         )
 
     with (
-        Scratch(in_memory()) as folder,
+        Scratch(in_memory()) as directory,
         mock.patch.object(RunContext, "observed", True),
-        mock.patch.object(lifecycle, "analyse", unjudged),
+        mock.patch.object(lifecycle, "analyse", unchecked_result),
     ):
-        lifecycle.perform(Recording(folder, generated))
-        recording = Recording(folder)
+        lifecycle.perform(Recording(directory, generated))
+        recording = Recording(directory)
         assert recording.state is not None, "the run has saved its state"
         return replace(
             run_analysis.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses
@@ -129,7 +131,7 @@ class Comparison(Struct, frozen=True, kw_only=True):
     accusations: tuple[str, ...]
 
     @property
-    def undecided(self) -> bool:
+    def inconclusive_result(self) -> bool:
         """Whether the blind judge calls the run's losses inconclusive."""
         blind = {status for _, status, _ in self.losses}
         return LossStatus.UNPROVED in blind and LossStatus.FORBIDDEN not in blind
@@ -145,9 +147,10 @@ def compare(generated: Scenario) -> list[Comparison]:
     run, seed = simulate(generated), generated.seed
     # The truth must not rest on the evidence of stalls, or it could never contradict that evidence.
     plain = [
-        replace(each, injected=tuple(replace(p, stall=None) for p in each.injected)) for each in run.episodes
+        replace(each, injected=tuple(replace(p, stall=None) for p in each.injected))
+        for each in run.injections
     ]
-    facts = RunFacts(replace(run, statuses=(), episodes=plain))
+    facts = RunFacts(replace(run, statuses=(), injections=plain))
     rows, copies = np.flatnonzero(facts.ledger.lost()).tolist(), count_copies(facts)
     truth = {lost.write.row: lost.classification for lost in LossClassifier(facts).classify(rows)}
     compared = []
@@ -163,7 +166,7 @@ def compare(generated: Scenario) -> list[Comparison]:
             if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
         }
         # With a cut in one direction, a bug may acknowledge copies that exist but were never confirmed.
-        unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.episodes)
+        unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.injections)
         if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
             accusations.add("too few copies")
         if rows and named and not seed % 2:
@@ -191,7 +194,7 @@ def tables(compared: Sequence[Comparison]) -> Iterator[str]:
         yield _row("yes" if named else "no", [each for each in compared if each.named == named])
     some = [each for each in compared if each.named]
     yield "\n| breach | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
-    for breach in Breach:
+    for breach in ViolationKind:
         if true := [each for each in some if any(how == breach for _, _, how in each.losses)]:
             seeds = [str(each.seed) for each in true if breach in each.missed]
             yield f"| `{breach}` | {len(true)} | {len(seeds)} | {', '.join(seeds[:3])} |"
@@ -204,7 +207,7 @@ def tables(compared: Sequence[Comparison]) -> Iterator[str]:
 
 def _row(title: str, compared: Sequence[Comparison]) -> str:
     lossy = [each for each in compared if each.losses]
-    undecided, writes = sum(each.undecided for each in lossy), Counter[str]()
+    inconclusive_result, writes = sum(each.inconclusive_result for each in lossy), Counter[str]()
     for each in lossy:
         for (true, own, _), count in each.losses.items():
             if LossStatus.UNPROVED in (true, own):
@@ -213,9 +216,14 @@ def _row(title: str, compared: Sequence[Comparison]) -> str:
                 writes["same" if true is own else "missed" if own is LossStatus.PERMITTED else "false"] += (
                     count
                 )
-    cells = (len(compared), len(lossy), f"{undecided} ({undecided / max(1, len(lossy)):.0%})", writes.total())
+    test_cases = (
+        len(compared),
+        len(lossy),
+        f"{inconclusive_result} ({inconclusive_result / max(1, len(lossy)):.0%})",
+        writes.total(),
+    )
     kinds = (writes[kind] for kind in ("undecided", "missed", "false"))
-    return f"| {title} | {' | '.join(map(str, (*cells, *kinds)))} |"
+    return f"| {title} | {' | '.join(map(str, (*test_cases, *kinds)))} |"
 
 
 def main(count: str, first: str = "0") -> int:

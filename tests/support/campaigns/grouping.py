@@ -1,8 +1,9 @@
 """Measures how well the keys of causes group the findings of each planted bug, and prints a Markdown table.
 
-    python -m tests.support.campaigns.grouping FOLDER [BUG ...]
+    python -m tests.support.campaigns.grouping DIRECTORY [BUG ...]
 
-The failed runs stay in FOLDER. A later call only judges them again, so a change of the keys is cheap to measure.
+The failed runs stay in DIRECTORY. A later call only judges them again, so a change of the keys is cheap to
+measure.
 """
 
 import shutil
@@ -33,27 +34,29 @@ GOAL = 0.95
 Runs = Sequence[Sequence[RootCause]]
 
 
-def failed_runs(bug: str, folder: Path, runs: int = RUNS) -> Runs:
-    """Return the failed causes of each run in `folder`/`bug`. Search for such runs if that folder is missing."""
-    if not (folder / bug).exists():
+def failed_runs(bug: str, directory: Path, runs: int = RUNS) -> Runs:
+    """Return the failed causes of each run in `directory`/`bug`. Search for such runs if that directory is missing."""
+    if not (directory / bug).exists():
         search, unfinished = (
             Search(target.planted(target.of(bug)), first=1, limit=SEEDS),
-            folder / f"{bug}.part",
+            directory / f"{bug}.part",
         )
         shutil.rmtree(unfinished, ignore_errors=True)
         unfinished.mkdir(parents=True)
         while runs and (planned := search.next()):
             (run := unfinished / planned.name).mkdir()
             (run / "scenario.yaml").write_text(scenario_file.dump(planned.scenario))
-            summary = summarise(lifecycle.perform(recording := Recording(run, planned.scenario)), folder=None)
+            summary = summarise(
+                lifecycle.perform(recording := Recording(run, planned.scenario)), directory=None
+            )
             entry = attempts.entry_of(planned, summary, run, 0.0)
             search.take(planned, replace(entry, features=simulation.features_of(recording)))
             if summary.verdict is Verdict.FAILED:
                 runs -= 1
             else:
                 shutil.rmtree(run)
-        unfinished.rename(folder / bug)
-    results = (analyse(Recording(run)) for run in sorted((folder / bug).iterdir()))
+        unfinished.rename(directory / bug)
+    results = (analyse(Recording(run)) for run in sorted((directory / bug).iterdir()))
     causes = ([each for each in result.causes if each.verdict is Verdict.FAILED] for result in results)
     return list(filter(None, causes))
 
@@ -65,9 +68,9 @@ def largest_group(runs: Runs) -> tuple[str, float]:
     return key, count / findings.total()
 
 
-def table(folder: Path, bugs: Sequence[str]) -> Iterator[str]:
+def table(directory: Path, bugs: Sequence[str]) -> Iterator[str]:
     """Yield the lines of the table, with the bugs of one group next to each other."""
-    found = {bug: runs for bug in bugs if (runs := failed_runs(bug, folder))}
+    found = {bug: runs for bug in bugs if (runs := failed_runs(bug, directory))}
     groups = {bug: largest_group(runs) for bug, runs in found.items()}
     yield "| largest group | bug | findings in it | runs with no other cause |"
     yield "| --- | --- | ---: | ---: |"

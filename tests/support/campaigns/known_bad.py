@@ -11,13 +11,13 @@ import click
 from msgspec.structs import asdict, replace
 
 from harness.batch import conclusion
-from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import ListedRuns
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
 from harness.history.record.summary import RunSummary
 from harness.scenario import assembly, overrides, scenario
 from harness.scenario.builtin import matrix
@@ -32,10 +32,10 @@ from tests.support.campaigns.provoked_run import ProvokedRun
 
 COLUMNS = ("fault_scenario", "control", "caught", "inconclusive", "ticked")
 
-_WORDS = {CellState.PASSING: "caught", CellState.FAILING: "got a tick"}
+_WORDS = {TestCaseState.PASSING: "caught", TestCaseState.FAILING: "got a tick"}
 
 
-class ControlOutcome(CellResult, frozen=True, kw_only=True):
+class ControlOutcome(TestCaseResult, frozen=True, kw_only=True):
     """How the runs of a control came out. Those that were skipped or ended in an error are in no count."""
 
     fault_scenario: str
@@ -48,7 +48,7 @@ class ControlOutcome(CellResult, frozen=True, kw_only=True):
 class ControlsResult(BatchResult, frozen=True, kw_only=True):
     """The result of a system's controls. It passes if each of their runs was caught."""
 
-    cells: tuple[ControlOutcome, ...]
+    test_cases: tuple[ControlOutcome, ...]
 
 
 class ControlRuns(ListedRuns[ProvokedRun]):
@@ -74,12 +74,12 @@ class ControlRuns(ListedRuns[ProvokedRun]):
 
     def conclude(self, batch: Batch) -> ControlsResult:
         """Judge Acked: it fails if a control got a tick."""
-        runs = by_cell(batch.runs)
-        cells = [self._outcome(name, runs[name]) for name in self._controls]
-        result = conclusion.conclude_batch(batch, cells)
-        caught = sum(cell.state is CellState.PASSING for cell in cells)
-        headline = f"{caught} of {plural(len(cells), 'control')} caught in every run"
-        rows = tuple(tuple(str(getattr(cell, column)) for column in COLUMNS) for cell in cells)
+        runs = by_test_case(batch.runs)
+        test_cases = [self._outcome(name, runs[name]) for name in self._controls]
+        result = conclusion.conclude_batch(batch, test_cases)
+        caught = sum(test_case.state is TestCaseState.PASSING for test_case in test_cases)
+        headline = f"{caught} of {plural(len(test_cases), 'control')} caught in every run"
+        rows = tuple(tuple(str(getattr(test_case, column)) for column in COLUMNS) for test_case in test_cases)
         result = replace(
             result,
             headline="; ".join((headline, *result.gaps[:1])),
@@ -91,7 +91,7 @@ class ControlRuns(ListedRuns[ProvokedRun]):
     def _outcome(self, name: str, runs: Sequence[JournalEntry]) -> ControlOutcome:
         control = self._controls[name]
         states = [(_state(control, run.summary), run.summary) for run in runs]
-        unmade = [(CellState.NOT_RUN, None)] * (self._repeat - len(runs))
+        unmade = [(TestCaseState.NOT_RUN, None)] * (self._repeat - len(runs))
         state, example = min((*states, *unmade), key=lambda each: each[0].rank())
         counts = Counter(each for each, _ in states)
         found = example and f"{_WORDS.get(state, 'not caught')}: {example.skipped or example.headline}"
@@ -106,9 +106,9 @@ class ControlRuns(ListedRuns[ProvokedRun]):
             example=example,
             fault_scenario=control.fault_scenario,
             control=str(control),
-            caught=counts[CellState.PASSING],
-            inconclusive=counts[CellState.INCONCLUSIVE],
-            ticked=counts[CellState.FAILING],
+            caught=counts[TestCaseState.PASSING],
+            inconclusive=counts[TestCaseState.INCONCLUSIVE],
+            ticked=counts[TestCaseState.FAILING],
         )
 
 
@@ -135,20 +135,24 @@ def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Overri
     )
     plan, _ = matrix.fit_to_backends(plan, configured=False)
     weakness = overrides.of_value(f"the control {name}", "settings", control.settings)
-    (cell,) = Verification(plan, (weakness, *changes)).runs
+    (test_case,) = Verification(plan, (weakness, *changes)).runs
     return ProvokedRun(
-        name=f"{name}-s{plan.seed}", cell=name, scenario=cell.scenario, subject=None, skipped=cell.skipped
+        name=f"{name}-s{plan.seed}",
+        test_case=name,
+        scenario=test_case.scenario,
+        subject=None,
+        skipped=test_case.skipped,
     )
 
 
-def _state(control: KnownBad, run: RunSummary) -> CellState:
+def _state(control: KnownBad, run: RunSummary) -> TestCaseState:
     """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
     if run.lost if control.loses else run.verdict is Verdict.FAILED:
-        return CellState.PASSING
+        return TestCaseState.PASSING
     if run.skipped and run.applies:
-        return CellState.SKIPPED
-    states = {Verdict.PASSED: CellState.FAILING, Verdict.ERROR: CellState.ERROR}
-    return states.get(run.verdict, CellState.INCONCLUSIVE)
+        return TestCaseState.SKIPPED
+    states = {Verdict.PASSED: TestCaseState.FAILING, Verdict.ERROR: TestCaseState.ERROR}
+    return states.get(run.verdict, TestCaseState.INCONCLUSIVE)
 
 
 if __name__ == "__main__":

@@ -17,14 +17,14 @@ from msgspec.structs import asdict, replace
 from harness import plugins
 from harness.api.planning import BUG, Bug
 from harness.batch import availability, conclusion
-from harness.batch.records import Batch, JournalEntry, by_cell
+from harness.batch.records import Batch, JournalEntry, by_test_case
 from harness.batch.suite import PlannedRun, Purpose
 from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
 from harness.fuzz.search import Search
-from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
 from harness.scenario import assembly, scenario
 from harness.scenario.generated import fault_steps, scenarios, target
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -71,7 +71,7 @@ SPECIAL_FAULTS: Final = {
 _COLUMNS = ("bug", "found by", "seeds", "seconds", "faults", "operations")
 
 
-class Hunt(CellResult, frozen=True, kw_only=True):
+class Hunt(TestCaseResult, frozen=True, kw_only=True):
     """The hunt for one bug. `checker` found it after `seeds` seeds, or is None.
 
     The harness failed in `errors` runs. `faults` and `operations` give the size of the counterexample. A skipped
@@ -89,7 +89,7 @@ class Hunt(CellResult, frozen=True, kw_only=True):
 class SelfTest(BatchResult, frozen=True, kw_only=True):
     """The result of a self-test, which had to find `needed` of the `bugs`.
 
-    The other cells are the canary and the correct store. `accused` of their runs were failed.
+    The other test cases are the canary and the correct store. `accused` of their runs were failed.
     """
 
     backend: str
@@ -123,7 +123,7 @@ class SelfTestPlan(Struct, frozen=True, kw_only=True):
 
 
 class _Seeds:
-    """The search of one cell, and what ends it."""
+    """The search of one test case, and what ends it."""
 
     def __init__(
         self, name: str, fuzz_target: FuzzTarget, first: int, seeds: int | None, time_s: float | None
@@ -176,7 +176,7 @@ class SelfTesting:
                     planned = replace(
                         planned,
                         name=f"{search.name}-{planned.name}",
-                        cell=search.name,
+                        test_case=search.name,
                         subject=None if self._plan.blind else search.name,
                     )
                     return planned if search.name in (CANARY, CORRECT) else ProvokedRun(**asdict(planned))
@@ -187,7 +187,7 @@ class SelfTesting:
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
         """Learn how a run ended. A violation that only blinded checkers see becomes inconclusive."""
-        search, summary = self._searches[planned.cell], entry.summary
+        search, summary = self._searches[planned.test_case], entry.summary
         if summary.verdict is Verdict.FAILED and self._plan.blind and not self._checker(entry):
             entry = replace(entry, summary=replace(summary, verdict=Verdict.INCONCLUSIVE, causes=()))
         search.running -= 1
@@ -195,17 +195,17 @@ class SelfTesting:
         if planned.purpose is not Purpose.AUXILIARY:
             search.runs += 1
             search.errors += entry.summary.verdict is Verdict.ERROR
-            search.found |= entry.summary.verdict is Verdict.FAILED and planned.cell != CORRECT
+            search.found |= entry.summary.verdict is Verdict.FAILED and planned.test_case != CORRECT
         return search.source.take(planned, entry)
 
     def conclude(self, batch: Batch) -> SelfTest:
         """Judge Acked. It fails if it accuses the correct store, or if it misses more bugs than it may."""
-        plan, runs = self._plan, by_cell(batch.runs)
+        plan, runs = self._plan, by_test_case(batch.runs)
         hunts = [self._hunt(bug, runs[bug.name], batch) for bug in self._bugs]
         controls = [self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches]
-        wanted = sum(hunt.state is not CellState.SKIPPED for hunt in hunts)
+        wanted = sum(hunt.state is not TestCaseState.SKIPPED for hunt in hunts)
         needed = max(1, math.ceil(plan.share * wanted))
-        found = sum(hunt.state is CellState.PASSING for hunt in hunts)
+        found = sum(hunt.state is TestCaseState.PASSING for hunt in hunts)
         accused = sum(
             run.summary.verdict is Verdict.FAILED for name in (CANARY, CORRECT) for run in runs[name]
         )
@@ -221,7 +221,7 @@ class SelfTesting:
                     *result.gaps[:1],
                 )
             ),
-            certainty={},
+            confidence={},
             warnings=(),  # the bugs cause them
             sections=(Section("Planted bugs", columns=_COLUMNS, rows=tuple(_rows(hunts))),),
         )
@@ -250,23 +250,23 @@ class SelfTesting:
         failed = (each.checker for each in run.summary.checks if each.verdict is Verdict.FAILED)
         return next((checker for checker in failed if checker not in self._plan.blind), None)
 
-    def _control(self, name: str, runs: Sequence[JournalEntry]) -> CellResult:
-        cell = conclusion.conclude_cell(name, runs, group="controls")
-        if cell.state.verdict is Verdict.PASSED and self._searches[name] in self._left:
+    def _control(self, name: str, runs: Sequence[JournalEntry]) -> TestCaseResult:
+        test_case = conclusion.conclude_test_case(name, runs, group="controls")
+        if test_case.state.verdict is Verdict.PASSED and self._searches[name] in self._left:
             return replace(
-                cell, state=CellState.NOT_RUN, headline=f"cut short after {plural(len(runs), 'run')}"
+                test_case, state=TestCaseState.NOT_RUN, headline=f"cut short after {plural(len(runs), 'run')}"
             )
-        return cell
+        return test_case
 
     def _hunt(self, bug: Bug, runs: Sequence[JournalEntry], batch: Batch) -> Hunt:
-        cell = conclusion.conclude_cell(bug.name, runs, group="planted bugs")
+        test_case = conclusion.conclude_test_case(bug.name, runs, group="planted bugs")
         errors = sum(run.summary.verdict is Verdict.ERROR for run in runs)
-        hunt = Hunt(**asdict(cell), seeds=len(runs), errors=errors)
+        hunt = Hunt(**asdict(test_case), seeds=len(runs), errors=errors)
         if fault := missing_fault(bug, self._plan.fuzz_target):
-            return replace(hunt, state=CellState.SKIPPED, headline=f"it needs {fault}", needs=fault)
-        if cell.state is not CellState.PASSING:
+            return replace(hunt, state=TestCaseState.SKIPPED, headline=f"it needs {fault}", needs=fault)
+        if test_case.state is not TestCaseState.PASSING:
             cut_short = self._searches[bug.name] in self._left or not runs
-            return hunt if cut_short or errors == len(runs) else replace(hunt, state=CellState.FAILING)
+            return hunt if cut_short or errors == len(runs) else replace(hunt, state=TestCaseState.FAILING)
         first = min(
             (run for run in runs if run.summary.verdict is Verdict.FAILED), key=lambda run: run.summary.seed
         )
@@ -274,7 +274,7 @@ class SelfTesting:
             self._plan.fuzz_target.backend
         ):  # later seeds ran only because workers were free
             hunt = replace(hunt, seeds=first.summary.seed - self._plan.first + 1)
-        saved = [each for each in batch.shortest if each.cell == bug.name]
+        saved = [each for each in batch.shortest if each.test_case == bug.name]
         if shortest := min(saved, key=lambda each: each.size, default=None):
             hunt = replace(hunt, faults=shortest.faults, operations=shortest.operations)
         return replace(hunt, checker=self._checker(first))
@@ -344,15 +344,15 @@ def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Sea
 
 def _deciding(hunts: Sequence[Hunt], needed: int) -> Sequence[Hunt]:
     """Return the hunts that decide the verdict: the `needed` ones with the best results."""
-    tried = [hunt for hunt in hunts if hunt.state is not CellState.SKIPPED]
+    tried = [hunt for hunt in hunts if hunt.state is not TestCaseState.SKIPPED]
     return sorted(tried or hunts, key=lambda hunt: hunt.state.rank())[-needed:]
 
 
 def _rows(hunts: Sequence[Hunt]) -> Iterator[tuple[str, ...]]:
     for hunt in hunts:
         found = hunt.checker or (f"waits for {hunt.needs}" if hunt.needs else "not found")
-        figures = (hunt.seeds, hunt.seconds, hunt.faults, hunt.operations)
-        yield hunt.name, found, *("-" if each is None else str(each) for each in figures)
+        statistics = (hunt.seeds, hunt.seconds, hunt.faults, hunt.operations)
+        yield hunt.name, found, *("-" if each is None else str(each) for each in statistics)
 
 
 if __name__ == "__main__":

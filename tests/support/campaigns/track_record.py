@@ -17,7 +17,7 @@ import click
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from harness.api.contract import Promise
+from harness.api.contract import Guarantee
 from harness.batch import conclusion
 from harness.batch.availability import require_host
 from harness.batch.records import Batch, JournalEntry
@@ -27,7 +27,7 @@ from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import say
 from harness.errors import UsageError
-from harness.history.record.batch_result import BatchResult, CellResult, CellState, Section
+from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
 from harness.history.record.summary import RunSummary
 from harness.scenario import overrides
 from harness.scenario.builtin.known_issues import KnownIssue, catalogue, load
@@ -43,7 +43,7 @@ from tests.support.campaigns.provoked_run import ProvokedRun
 COLUMNS = (
     "case",
     "version",
-    "promise",
+    "guarantee",
     "expected",
     "found",
     "lost of acknowledged",
@@ -51,7 +51,7 @@ COLUMNS = (
     "seconds",
 )
 
-_PROMISES = {None: "contract", Promise.NO_LOSS: "no loss", Promise.READS_LAST: "reads last"}
+_GUARANTEES = {None: "contract", Guarantee.NO_LOSS: "no loss", Guarantee.READS_LAST: "reads last"}
 
 
 class KnownIssueScenario(Struct, frozen=True, kw_only=True):
@@ -62,7 +62,7 @@ class KnownIssueScenario(Struct, frozen=True, kw_only=True):
     scenario: Scenario | None = None
 
 
-class KnownIssueOutcome(CellResult, frozen=True, kw_only=True):
+class KnownIssueOutcome(TestCaseResult, frozen=True, kw_only=True):
     """How a case came out. It passes if it was as documented. `row` has the `COLUMNS`."""
 
     row: Mapping[str, str]
@@ -71,7 +71,7 @@ class KnownIssueOutcome(CellResult, frozen=True, kw_only=True):
 class TrackRecord(BatchResult, frozen=True, kw_only=True):
     """The result of a calibration."""
 
-    cells: tuple[KnownIssueOutcome, ...]
+    test_cases: tuple[KnownIssueOutcome, ...]
     repeat: int
 
 
@@ -104,21 +104,21 @@ class Calibration:
         """Judge Acked: it fails if a case came out otherwise than documented. Open cases do not count."""
         # A resumed batch that ends early has not asked for all runs of its journal.
         self._runs |= {run.summary.name: run for run in batch.runs if not run.summary.interrupted}
-        cells = [self._outcome(known_issue) for known_issue in self._known_issues]
+        test_cases = [self._outcome(known_issue) for known_issue in self._known_issues]
         counted = [
-            cell
-            for cell, known_issue in zip(cells, self._known_issues, strict=True)
+            test_case
+            for test_case, known_issue in zip(test_cases, self._known_issues, strict=True)
             if not known_issue.known.open
         ]
-        agreed = sum(cell.state is CellState.PASSING for cell in counted)
-        result = conclusion.conclude_batch(batch, cells)
+        agreed = sum(test_case.state is TestCaseState.PASSING for test_case in counted)
+        result = conclusion.conclude_batch(batch, test_cases)
         headline = f"{agreed} of {plural(len(counted), 'case')} came out as documented"
-        rows = tuple(tuple(cell.row.values()) for cell in cells)
+        rows = tuple(tuple(test_case.row.values()) for test_case in test_cases)
         result = replace(
             result,
             verdict=conclusion.conclude_batch(batch, counted).verdict,
             headline="; ".join((headline, *result.gaps[:1])),
-            certainty={},  # the cases have different settings, and many are built to lose writes
+            confidence={},  # the cases have different settings, and many are built to lose writes
             sections=(Section("Track record", columns=COLUMNS, rows=rows),),
         )
         return TrackRecord(**asdict(result), repeat=self._repeat)
@@ -130,7 +130,7 @@ class Calibration:
                     provoked = known_issue.known.verdict is Verdict.FAILED
                     yield (ProvokedRun if provoked else PlannedRun)(
                         name=f"{known_issue.name}-s{seed}",
-                        cell=known_issue.name,
+                        test_case=known_issue.name,
                         scenario=replace(known_issue.scenario, seed=seed),
                         subject=None if provoked else "",
                     )
@@ -152,7 +152,7 @@ class Calibration:
     def _outcome(self, known_issue: KnownIssueScenario) -> KnownIssueOutcome:
         repetitions = [self._repetition(known_issue, number) for number in range(self._repeat)]
         states = [
-            (_agreement(known_issue, tries) if seed is None else CellState.NOT_RUN, tries)
+            (_agreement(known_issue, tries) if seed is None else TestCaseState.NOT_RUN, tries)
             for tries, seed in repetitions
         ]
         state, worst = min(states, key=lambda each: each[0].rank())
@@ -163,7 +163,9 @@ class Calibration:
         return KnownIssueOutcome(
             name=known_issue.name,
             group=known_issue.scenario.system if known_issue.scenario else "",
-            state=CellState.WAITING if known_issue.known.open and state is not CellState.PASSING else state,
+            state=TestCaseState.WAITING
+            if known_issue.known.open and state is not TestCaseState.PASSING
+            else state,
             headline=f"expected {row['expected']}; {found}",
             why=known_issue.known.open or "",
             runs=len(runs),
@@ -263,16 +265,16 @@ def _matches(path: Path, word: str) -> bool:
     return word == path.parent.name or any(fnmatch.fnmatch(path.stem.lstrip("0"), each) for each in patterns)
 
 
-def _agreement(known_issue: KnownIssueScenario, tries: Sequence[JournalEntry]) -> CellState:
+def _agreement(known_issue: KnownIssueScenario, tries: Sequence[JournalEntry]) -> TestCaseState:
     """Return the state of a finished repetition."""
     if (last := tries[-1].summary).skipped:
-        return CellState.SKIPPED
+        return TestCaseState.SKIPPED
     if shown_by(known_issue.known, last):
-        return CellState.PASSING
-    undecided = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
-    if undecided and not contradicted_by(known_issue.known, last):
-        return CellState.of(merge(undecided))
-    return CellState.FAILING
+        return TestCaseState.PASSING
+    inconclusive_result = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
+    if inconclusive_result and not contradicted_by(known_issue.known, last):
+        return TestCaseState.of(merge(inconclusive_result))
+    return TestCaseState.FAILING
 
 
 def _row(known_issue: KnownIssueScenario, repetitions: Sequence[Sequence[JournalEntry]]) -> tuple[str, ...]:
@@ -284,7 +286,7 @@ def _row(known_issue: KnownIssueScenario, repetitions: Sequence[Sequence[Journal
     return (
         known_issue.name,
         ", ".join(sorted({run.version for run in ends} - {""})) or "-",
-        _PROMISES[known_issue.scenario.promise if known_issue.scenario else None],
+        _GUARANTEES[known_issue.scenario.guarantee if known_issue.scenario else None],
         known.verdict + {True: ", a loss", False: ", no loss", None: ""}[known.loses],
         _verdicts(ends),
         "{} of {}".format(*losses[len(losses) // 2]) if losses else "-",

@@ -1,9 +1,9 @@
 """Measures whether Acked finds the losses of the track record without its scenarios, and prints a Markdown table.
 
-    python -m tests.support.campaigns.without_hints FOLDER [CASE ...]
+    python -m tests.support.campaigns.without_hints DIRECTORY [CASE ...]
 
 `acked verify` gets only the system, the mode, the number of nodes and the settings of a case. If that loses no
-write, `acked fuzz` gets them for three minutes. The runs stay in FOLDER, and a later call goes on with them.
+write, `acked fuzz` gets them for three minutes. The runs stay in DIRECTORY, and a later call goes on with them.
 """
 
 import json
@@ -24,21 +24,21 @@ LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
 SAFE = ("05b", "12b", "15b", "18a")
 
 
-def row(known_issue: KnownIssueScenario, folder: Path) -> str:
+def row(known_issue: KnownIssueScenario, directory: Path) -> str:
     """Return what `verify` found, and what `fuzz` found if `verify` missed a loss."""
-    verified = _ask(known_issue, folder, "verify", "--expect-no-loss")
-    runs = [cell.example for cell in verified.cells if cell.example]
+    verified = _ask(known_issue, directory, "verify", "--expect-no-loss")
+    runs = [test_case.example for test_case in verified.test_cases if test_case.example]
     found = ", ".join(f"{run.fault or run.name} ({run.lost})" for run in runs if run.lost)
     if known_issue.known.loses and not found:
-        fuzzed = _ask(known_issue, folder, "fuzz", "--budget=3m", "--set=expect.loss=none")
+        fuzzed = _ask(known_issue, directory, "fuzz", "--budget=3m", "--set=expect.loss=none")
         lost = sum(finding.lost for finding in fuzzed.findings)
         found = f"only `fuzz` ({lost})" if lost else f"**missed**, also by {fuzzed.runs} runs of `fuzz`"
     return f"| {known_issue.name} | {verified.verdict} | {found or 'none'} |"
 
 
-def _ask(known_issue: KnownIssueScenario, folder: Path, command: str, *options: str) -> BatchResult:
+def _ask(known_issue: KnownIssueScenario, directory: Path, command: str, *options: str) -> BatchResult:
     assert known_issue.scenario is not None, "none of these cases is open"
-    scenario, batch = known_issue.scenario, folder / f"{known_issue.name}-{command}"
+    scenario, batch = known_issue.scenario, directory / f"{known_issue.name}-{command}"
     settings = (f"--set=settings.{name}={json.dumps(value)}" for name, value in scenario.settings.items())
     cluster = (
         f"--system={scenario.system}",
@@ -51,11 +51,11 @@ def _ask(known_issue: KnownIssueScenario, folder: Path, command: str, *options: 
     return msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=BatchResult)
 
 
-def main(folder: Path, wanted: Sequence[str]) -> None:
+def main(directory: Path, wanted: Sequence[str]) -> None:
     """Print the table."""
     print("| case | `verify` | failures that lost writes, and how many |\n| --- | --- | --- |")
     for known_issue in track_record.known_issues(wanted or (*LOSING, *SAFE)):
-        print(row(known_issue, folder), flush=True)
+        print(row(known_issue, directory), flush=True)
 
 
 if __name__ == "__main__":

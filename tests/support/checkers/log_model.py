@@ -2,7 +2,7 @@
 
 The independent twin of the durability checker: it keeps every copy as an object and changes it when something
 happens to it, and it rules on a loss by going through the contract's words with all of that at hand. The
-checker sees only reports and episodes.
+checker sees only reports and injections.
 """
 
 from dataclasses import dataclass, field
@@ -65,7 +65,7 @@ class Node:
     log: list[Entry] = field(default_factory=list)
     flushed: int = 0
     leads: int | None = None
-    promised: int = 0
+    current_epoch: int = 0
 
 
 @dataclass
@@ -126,12 +126,12 @@ class World:
         leaders = [
             other
             for other in leaders
-            if (self.nodes[other].leads or 0) >= max(node.promised, node.leads or 0)
+            if (self.nodes[other].leads or 0) >= max(node.current_epoch, node.leads or 0)
         ]
         if not leaders:
             return
         leader = self.nodes[leaders[how % len(leaders)]]
-        node.promised, node.leads = leader.leads or 0, None
+        node.current_epoch, node.leads = leader.leads or 0, None
         common = 0
         while common < min(len(node.log), len(leader.log)) and node.log[common] == leader.log[common]:
             common += 1
@@ -201,7 +201,7 @@ class World:
                     copy.end, copy.end_at = "unflushed", self.now
         del node.log[node.flushed :]
         node.leads = None
-        self.script.episode("power-cut", name, at=self.now, until=self.now + 3)
+        self.script.injection("power-cut", name, at=self.now, until=self.now + 3)
 
     def _do_wipe(self, name: str, how: int) -> None:
         node = self.nodes[name]
@@ -210,7 +210,7 @@ class World:
                 copy.end, copy.end_at = "wiped", self.now
         node.log.clear()
         node.flushed, node.leads = 0, None
-        self.script.episode("disk-loss", name, at=self.now, until=self.now + 3)
+        self.script.injection("disk-loss", name, at=self.now, until=self.now + 3)
 
     def _do_elect(self, name: str, how: int) -> None:
         """Elect the longest log of those heard, or (sometimes, wrongly) just anybody."""
@@ -237,24 +237,24 @@ class World:
         self.now += STEP_MS
         for name in NODES:
             self.script.stored(name, (10_000, 1), at=self.now)
-        survivor = self.elections[-1].node
-        self.script.final(survivor, {"list-0": [entry.value for entry in self.nodes[survivor].log]})
+        final_primary = self.elections[-1].node
+        self.script.final(final_primary, {"list-0": [entry.value for entry in self.nodes[final_primary].log]})
         assert self.now < STOPPED, "these runs are short"
-        return survivor
+        return final_primary
 
     # The truth about a loss, by the contract's words
 
     def ruling(self, ack: Ack) -> str:
         """Return whether the loss of an acknowledged entry that is gone in the end is permitted."""
-        survivor = self.elections[-1]
+        final_primary = self.elections[-1]
         last = max((entry.offset for entry in self._survived() if entry.epoch == ack.entry.epoch), default=0)
         if last > ack.entry.offset:
             return "forbidden"
-        if ack.entry.epoch == survivor.epoch or ack.entry in survivor.log:
+        if ack.entry.epoch == final_primary.epoch or ack.entry in final_primary.log:
             copies = self._on_medium(ack.entry)
             wiped = copies and all(copy.end == "wiped" for copy in copies)
             return "permitted" if wiped and not ack.short else "forbidden"
-        return self._ruling_at(ack, self._dropped_by(ack, survivor))
+        return self._ruling_at(ack, self._dropped_by(ack, final_primary))
 
     def _dropped_by(self, ack: Ack, heir: Election) -> Election:
         """Return the election that began the history in which an heir lacks the entry."""
@@ -309,7 +309,7 @@ class World:
         return "permitted" if gone or precedent else "unproved"
 
     def lost(self) -> list[Ack]:
-        """Return the acknowledged entries that the survivor lacks."""
+        """Return the acknowledged entries that the final primary lacks."""
         survived = set(self._survived())
         return [ack for ack in self.acks if ack.entry not in survived]
 
@@ -357,7 +357,7 @@ class World:
     ) -> None:
         epoch = len(self.elections) + 1
         for other in heard:
-            self.nodes[other].promised = epoch
+            self.nodes[other].current_epoch = epoch
             self.nodes[other].leads = None
         node = self.nodes[name]
         node.leads = epoch
@@ -389,9 +389,9 @@ class World:
         for entry in node.log[length:]:
             for copy in self._live(entry, name):
                 copy.end, copy.end_at = "cut", self.now
-            self.cuts.append((entry, self.elections[node.promised - 1], self.now))
+            self.cuts.append((entry, self.elections[node.current_epoch - 1], self.now))
             self.script.truncated(
-                name, entry.epoch, entry.offset, entry.offset, at=self.now, follows=node.promised
+                name, entry.epoch, entry.offset, entry.offset, at=self.now, follows=node.current_epoch
             )
         del node.log[length:]
         node.flushed = min(node.flushed, length)

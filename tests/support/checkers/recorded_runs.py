@@ -9,7 +9,7 @@ from harness.api.checker import CheckResult, RecordedRun
 from harness.api.contract import Contract, Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored, Truncated
 from harness.api.fault import effects_of
-from harness.api.injection import Effect, Episode, Proof
+from harness.api.injection import Effect, Evidence, Injection
 from harness.api.system import MOST_ADVANCED
 from harness.api.workload import Workload
 from harness.history.history import History, Operation, Outcome
@@ -22,7 +22,7 @@ NODES = ("n1", "n2", "n3")
 STOPPED = 10_000
 """When the clients of these runs stop, in milliseconds."""
 
-SHOWN = (Proof(what="seen", shown=True),)
+SHOWN = (Evidence(what="seen", shown=True),)
 
 
 class Script:
@@ -43,7 +43,7 @@ class Script:
         self.reports = reports
         self.operations: list[Operation] = []
         self.events: list[NodeEvent] = []
-        self.episodes: list[Episode] = []
+        self.injections: list[Injection] = []
         self.next_id = 0
 
     def op(
@@ -160,12 +160,12 @@ class Script:
             Truncated(node=node, at_ns=ms(at), epoch=epoch, first=first, last=last, follows=follows)
         )
 
-    def episode(
+    def injection(
         self, fault: str, *targets: str, at: float, until: float | None = None, aim: str | None = None
-    ) -> Episode:
+    ) -> Injection:
         """Add a fault that took a millisecond to inject and one to heal."""
-        episode = Episode(
-            id=len(self.episodes) + 1,
+        injection = Injection(
+            id=len(self.injections) + 1,
             fault=fault,
             targets=targets,
             aim=aim,
@@ -177,28 +177,28 @@ class Script:
             injected=SHOWN,
             healed=SHOWN,
         )
-        self.episodes.append(episode)
-        return episode
+        self.injections.append(injection)
+        return injection
 
     def rescue(self, node: str, compared: Iterable[str], *, at: float = STOPPED + 10) -> None:
         """Add the operator who helps in the end, by the runbook; its election is to be added as well."""
-        promotion = self.episode("promote", node, at=at, until=at + 5, aim=MOST_ADVANCED)
-        self.episodes[-1] = replace(promotion, compared=tuple(compared))
+        promotion = self.injection("promote", node, at=at, until=at + 5, aim=MOST_ADVANCED)
+        self.injections[-1] = replace(promotion, compared=tuple(compared))
 
     def final(self, node: str, lists: Mapping[str, Any], *, at: float = STOPPED + 100) -> None:
         """Add the reads that end a run on one node."""
         self.op("peek", tuple(lists), at=at, node=node, value=list(lists.values()))
 
-    def run(self, survivor: str | None = "n1", **fields: Any) -> RecordedRun:
+    def run(self, final_primary: str | None = "n1", **fields: Any) -> RecordedRun:
         """Return the run."""
         return RecordedRun(
             contract=self.contract,
             history=History.of(self.operations),
             workload=self.workload,
-            episodes=tuple(self.episodes),
+            injections=tuple(self.injections),
             events=tuple(sorted(self.events, key=lambda event: event.at_ns)) if self.reports else (),
             reports=self.reports,
-            survivor=survivor,
+            final_primary=final_primary,
             **{"recovered": True, "settled": True, "stopped_ns": ms(STOPPED), **fields},
         )
 

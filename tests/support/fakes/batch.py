@@ -1,6 +1,6 @@
 """A batch whose runs are processes of `run_process.py`. Each behaves as its name says.
 
-`batch.py FOLDER NAME...` runs one in a process of its own, which can get real signals.
+`batch.py DIRECTORY NAME...` runs one in a process of its own, which can get real signals.
 """
 
 import asyncio
@@ -53,13 +53,13 @@ def record(**fields: Any) -> BatchRecord:
 
 def planned(name: str, backend: str = "local", **fields: Any) -> PlannedRun:
     scenario = Scenario(name=name, mode=Mode.ASYNC, seed=1, backend=backend)
-    return PlannedRun(name=name, cell=name, scenario=scenario, **fields)
+    return PlannedRun(name=name, test_case=name, scenario=scenario, **fields)
 
 
 def entry(name: str, verdict: Verdict = Verdict.PASSED, **fields: Any) -> JournalEntry:
     """Return the entry of a run that never took place. `fields` are those of its result."""
-    summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), folder=None)
-    return JournalEntry(cell=name, started=NOW, seconds=6.12, summary=summary)
+    summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), directory=None)
+    return JournalEntry(test_case=name, started=NOW, seconds=6.12, summary=summary)
 
 
 def batch(*runs: JournalEntry, **fields: Any) -> Batch:
@@ -70,12 +70,12 @@ def batch(*runs: JournalEntry, **fields: Any) -> Batch:
 EMPTY = ListedRuns(()).conclude(batch())
 
 
-def command(scenario: Path, folder: Path) -> Sequence[str]:
-    return (sys.executable, str(FAKE), folder.name.removesuffix("-again"), str(folder))
+def command(scenario: Path, directory: Path) -> Sequence[str]:
+    return (sys.executable, str(FAKE), directory.name.removesuffix("-again"), str(directory))
 
 
 def work(
-    folder: Path,
+    directory: Path,
     *runs: str | PlannedRun,
     jobs: int = 2,
     watcher: Watched | None = None,
@@ -83,12 +83,12 @@ def work(
     **fields: Any,
 ) -> BatchResult:
     """Run a batch, or go on with it. `fields` are those of its record."""
-    files.begin(folder)
-    save_record(folder, record(**fields))
+    files.begin(directory)
+    save_record(directory, record(**fields))
     suite = ListedRuns(planned(each) if isinstance(each, str) else each for each in runs)
     runner = Runner(
         suite,
-        folder,
+        directory,
         record(**fields),
         settings=RunnerSettings(jobs=jobs),
         maker=maker or Attempts(Interrupts(), command=command),
@@ -98,7 +98,7 @@ def work(
 
 
 def states(result: BatchResult) -> dict[str, str]:
-    return {cell.name: cell.state for cell in result.cells}
+    return {test_case.name: test_case.state for test_case in result.test_cases}
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ from harness.verdict import Verdict
 from tests.support.fakes import batch
 from tests.support.fakes.store import StubSystem
 
-TEXTBOOK = "name: textbook-tail\nmode: async\n"
+EXAMPLE = "name: example-tail\nmode: async\n"
 
 SCENARIO = "name: tail\nmode: async\nseed: 3\ntime_limit_s: 2\nfaults:\n  - {kill: {}, target: n1, at_s: 1}\n"
 
@@ -50,7 +50,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         return {"acked.backends": StubBackend, "acked.systems": StubSystem}[group]
 
     monkeypatch.setattr(plugins, "lookup", load)
-    monkeypatch.setattr(matrix, "textbook_texts", lambda system: iter([("t.yaml", TEXTBOOK)]))
+    monkeypatch.setattr(matrix, "example_texts", lambda system: iter([("t.yaml", EXAMPLE)]))
 
 
 def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scenario, Path]]:
@@ -58,11 +58,11 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
     ran = []
 
     def execute(recording: Recording, **_: object) -> RunResult:
-        scenario, folder = recording.scenario, recording.folder
-        ran.append((scenario, folder))
+        scenario, directory = recording.scenario, recording.directory
+        ran.append((scenario, directory))
         values = {"verdict": Verdict.PASSED, "acknowledged": 812, **fields}
         result = RunResult(name=scenario.name, mode=scenario.mode, seed=scenario.seed, **values)
-        files.write_json(folder / "results.json", result)
+        files.write_json(directory / "results.json", result)
         return result
 
     monkeypatch.setattr(lifecycle, "perform", execute)
@@ -72,8 +72,8 @@ def conclude(monkeypatch: pytest.MonkeyPatch, **fields: Any) -> list[tuple[Scena
 def behave(monkeypatch: pytest.MonkeyPatch, behaviours: Mapping[str, str]) -> None:
     """Let each run of a batch behave as said by name; those not named pass."""
 
-    def command(scenario: Path, folder: Path) -> tuple[str, ...]:
-        behaviour = behaviours.get(folder.name.removesuffix("-again"), "passed")
-        return sys.executable, str(batch.FAKE), behaviour, str(folder)
+    def command(scenario: Path, directory: Path) -> tuple[str, ...]:
+        behaviour = behaviours.get(directory.name.removesuffix("-again"), "passed")
+        return sys.executable, str(batch.FAKE), behaviour, str(directory)
 
     monkeypatch.setattr(batches, "Attempts", functools.partial(Attempts, command=command))

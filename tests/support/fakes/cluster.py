@@ -1,4 +1,4 @@
-"""A cluster and a system in memory, with the abilities that faults need, for tests of their bookkeeping."""
+"""A cluster and a system in memory, with the capabilities that faults need, for tests of their bookkeeping."""
 
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -7,7 +7,7 @@ from harness.api.contract import Contract, Mode, contract_for
 from harness.api.machine import Link
 from harness.api.system import NodeStatus, Role
 from harness.errors import NodeError
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from tests.support.fakes.store import StubSystem
 
 
@@ -136,7 +136,7 @@ class FakeSystem(StubSystem):
         return NodeStatus(role=Role.PRIMARY if self.promoted[0] == node else Role.REPLICA, epoch=2)
 
 
-class FakeWorld(RunWorld):
+class FakeWorld(FaultCoordinator):
     """The engine's own world on fakes, all of them running."""
 
     def __init__(self, count: int = 3) -> None:

@@ -12,7 +12,7 @@ from harness.batch import attempts, batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.records import BatchRecord, JournalEntry
 from harness.batch.runner import Runner, RunnerSettings
-from harness.batch.simulation import unjudged
+from harness.batch.simulation import unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.history.record.result import RootCause
 from harness.history.record.summary import CheckLine, summarise
@@ -28,7 +28,7 @@ Rule = Callable[[PlannedRun], dict[str, Any]]
 
 def outcome(
     planned: PlannedRun,
-    folder: Path = Path("absent"),
+    directory: Path = Path("absent"),
     *,
     keys: tuple[str, ...] = (),
     features: tuple[str, ...] = (),
@@ -37,7 +37,7 @@ def outcome(
     """Return a run of one second. It passes, unless it has the `keys` of violations or other `fields`."""
     verdict = Verdict.FAILED if keys else Verdict.PASSED
     summary = replace(
-        summarise(unjudged(planned.scenario), folder=None),
+        summarise(unchecked_result(planned.scenario), directory=None),
         system=planned.scenario.system,
         verdict=verdict,
         causes=tuple(
@@ -48,7 +48,7 @@ def outcome(
         ),
         checks=tuple(CheckLine(checker=key.split("/")[0], verdict=verdict, summary="") for key in keys),
     )
-    return replace(attempts.entry_of(planned, replace(summary, **fields), folder, 1.0), features=features)
+    return replace(attempts.entry_of(planned, replace(summary, **fields), directory, 1.0), features=features)
 
 
 class RuledRuns(Attempts):
@@ -59,7 +59,7 @@ class RuledRuns(Attempts):
         self.made: list[PlannedRun] = []
         self._rule, self._stop_after = rule, stop_after
 
-    async def make(self, planned: PlannedRun, folder: Path, left_s: float) -> JournalEntry:
+    async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
         keep = planned.recording is RecordingPolicy.KEEP
         if planned.purpose is not Purpose.AUXILIARY and not keep:
             self.made.append(planned)
@@ -67,10 +67,10 @@ class RuledRuns(Attempts):
             self.interrupts.stop.set()
         fields = self._rule(planned)
         if "keys" in fields and (keep or planned.scenario.backend != "sim"):
-            folder.mkdir(parents=True, exist_ok=True)
-        return outcome(planned, folder, **fields)
+            directory.mkdir(parents=True, exist_ok=True)
+        return outcome(planned, directory, **fields)
 
-    async def record(self, scenario: object, folder: Path, left_s: float) -> None:
+    async def record(self, scenario: object, directory: Path, left_s: float) -> None:
         pass
 
     async def close(self) -> None:
@@ -88,14 +88,14 @@ class _Nobody:
         pass
 
 
-def run_suite(suite: Suite, folder: Path, maker: Attempts, *, jobs: int = 1, shrink: float = 0.0) -> Any:
-    """Run a suite in `folder`, or resume it there, and return its result."""
-    folder.mkdir(exist_ok=True)
+def run_suite(suite: Suite, directory: Path, maker: Attempts, *, jobs: int = 1, shrink: float = 0.0) -> Any:
+    """Run a suite in `directory`, or resume it there, and return its result."""
+    directory.mkdir(exist_ok=True)
     now = datetime.now(UTC)
     record = BatchRecord(command="fuzz", harness="test", started=now, updated=now, budget_s=None)
-    if earlier := batch_directory.record_in(folder):
-        record = batch_directory.resume_record(folder, earlier, record, "")
-    batch_directory.save_record(folder, record)
+    if earlier := batch_directory.record_in(directory):
+        record = batch_directory.resume_record(directory, earlier, record, "")
+    batch_directory.save_record(directory, record)
     settings = RunnerSettings(jobs=jobs, shrink=shrink)
-    runner = Runner(suite, folder, record, settings=settings, maker=maker, watcher=_Nobody())
+    runner = Runner(suite, directory, record, settings=settings, maker=maker, watcher=_Nobody())
     return suite.conclude(asyncio.run(runner.work()))

@@ -25,8 +25,8 @@ KILL = FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.05)
 class FakeRun:
     """One run of the lifecycle on fakes; change the parts, then `execute`."""
 
-    def __init__(self, folder: Path, *steps: FaultStep, **changes: Any) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, *steps: FaultStep, **changes: Any) -> None:
+        self.directory = directory
         plan = {
             "name": "play",
             "mode": Mode.SYNC,
@@ -65,7 +65,7 @@ class FakeRun:
 
         async def within_a_minute(interrupts: Interrupts) -> RunResult:
             async with asyncio.timeout(60):
-                recording = Recording(self.folder, self.scenario, self.system, self.workload)
+                recording = Recording(self.directory, self.scenario, self.system, self.workload)
                 context = RunContext(recording, machines, self.faults, interrupts, self.observer)
                 run = asyncio.create_task(lifecycle.execute(context))
                 if self.beside is not None:
@@ -75,7 +75,7 @@ class FakeRun:
         return asyncio.run(main())
 
     def kept(self) -> RunResult:
-        return msgspec.json.decode((self.folder / "results.json").read_bytes(), type=RunResult)
+        return msgspec.json.decode((self.directory / "results.json").read_bytes(), type=RunResult)
 
     def found(self, result: RunResult) -> str:
         return "\n".join(finding.title for check in result.checks for finding in check.findings)

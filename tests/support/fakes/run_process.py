@@ -1,4 +1,4 @@
-"""Stands in for the process of a cell: `run_process.py BEHAVIOUR FOLDER`."""
+"""Stands in for the process of a test case: `run_process.py BEHAVIOUR DIRECTORY`."""
 
 import os
 import signal
@@ -10,18 +10,18 @@ from pathlib import Path
 from harness import files
 from harness.verdict import Verdict
 
-BEHAVIOUR, FOLDER = sys.argv[1], Path(sys.argv[2])
+BEHAVIOUR, DIRECTORY = sys.argv[1], Path(sys.argv[2])
 
 
 def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, cut: bool = False) -> None:
-    # Imported late: they load numpy, and a cell that hangs must get there before its deadline.
+    # Imported late: they load numpy, and a test case that hangs must get there before its deadline.
     import msgspec
 
     from harness.api.checker import CheckResult
     from harness.history.record.result import RunResult
 
     result = RunResult(
-        name=FOLDER.name,
+        name=DIRECTORY.name,
         verdict=verdict,
         mode="async",
         seed=1,
@@ -33,11 +33,11 @@ def write(verdict: Verdict, *, skipped: str | None = None, forbidden: int = 0, c
         interrupted=cut,
         checks=(CheckResult(checker="durability", verdict=verdict, summary=""),) if cut else (),
     )
-    files.claim(FOLDER / "results.json").write_bytes(msgspec.json.encode(result))
+    files.claim(DIRECTORY / "results.json").write_bytes(msgspec.json.encode(result))
 
 
 def note(number: int, frame: object) -> None:
-    with (FOLDER / "signals").open("a") as file:
+    with (DIRECTORY / "signals").open("a") as file:
         file.write(f"{signal.Signals(number).name}\n")
     if BEHAVIOUR.startswith("polite"):
         write(Verdict.PASSED)
@@ -48,21 +48,21 @@ def note(number: int, frame: object) -> None:
 
 
 def write_pid() -> None:
-    (FOLDER / ".pid").write_text(str(os.getpid()))
-    (FOLDER / ".pid").rename(FOLDER / "pid")
+    (DIRECTORY / ".pid").write_text(str(os.getpid()))
+    (DIRECTORY / ".pid").rename(DIRECTORY / "pid")
 
 
-FOLDER.mkdir(parents=True)
-files.begin(FOLDER)
+DIRECTORY.mkdir(parents=True)
+files.begin(DIRECTORY)
 if BEHAVIOUR.startswith("starved"):
     import msgspec
 
     from harness.history.record import starvation
 
     starved = starvation.Starved(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
-    (FOLDER / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
+    (DIRECTORY / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
 match BEHAVIOUR:
-    case "starved-once" | "starved-crash" if FOLDER.name.endswith("-again"):
+    case "starved-once" | "starved-crash" if DIRECTORY.name.endswith("-again"):
         write(Verdict.PASSED)
     case "starved-once" | "starved-always" | "doubtful":
         write(Verdict.INCONCLUSIVE)
@@ -97,10 +97,10 @@ match BEHAVIOUR:
         write(Verdict.PASSED)
         sys.exit(3)
     case "garbage":
-        (FOLDER / "results.json").write_text('{"name": 1}')
+        (DIRECTORY / "results.json").write_text('{"name": 1}')
     case "hang":
         child = subprocess.Popen(["sleep", "600"])
-        (FOLDER / "grandchild").write_text(str(child.pid))
+        (DIRECTORY / "grandchild").write_text(str(child.pid))
         time.sleep(600)
     case _:
         signal.signal(signal.SIGTERM, note)

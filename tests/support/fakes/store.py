@@ -13,7 +13,7 @@ from harness.api.contract import Contract, Mode, contract_for
 from harness.api.events import Cause, Elected, NodeEvent
 from harness.api.fault import Fault, World
 from harness.api.generator import Context, Generator, Step, stateful
-from harness.api.injection import Effect, Proof
+from harness.api.injection import Effect, Evidence
 from harness.api.machine import Cluster, ClusterConfig, Completed, Machine, OnLine, Process
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role, System, SystemConfig
@@ -268,7 +268,7 @@ class Appends(Workload):
 
 
 class Survival(Checker):
-    """A checker: every acknowledged element is in the survivor's final reads, if there were any."""
+    """A checker: every acknowledged element is in the final primary's final reads, if there were any."""
 
     name = "survival"
 
@@ -278,16 +278,16 @@ class Survival(Checker):
             if operation.outcome != "ok":
                 continue
             acknowledged.update(run.workload.writes(operation))
-            if operation.f == "peek" and operation.node == run.survivor:
+            if operation.f == "peek" and operation.node == run.final_primary:
                 seen.update(run.workload.sees(operation))
                 read.update(operation.args[0])
         lost = sorted(element for element in acknowledged - seen if element[0] in read)
         known = read.issuperset(key for key, _ in acknowledged)
         verdict = Verdict.FAILED if lost else Verdict.PASSED if known else Verdict.INCONCLUSIVE
         findings = tuple(Finding(verdict=verdict, title=f"lost {element}") for element in lost)
-        figures = {"lost": len(lost), "forbidden": len(lost)}
+        statistics = {"lost": len(lost), "forbidden": len(lost)}
         return CheckResult(
-            checker="survival", verdict=verdict, summary="", findings=findings, figures=figures
+            checker="survival", verdict=verdict, summary="", findings=findings, statistics=statistics
         )
 
 
@@ -332,7 +332,7 @@ class KillFault(Fault):
     def target(self) -> str | None:
         return "primary"
 
-    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self.injected.append(targets)
         if self.inject_gate is not None:
             await self.inject_gate.wait()
@@ -344,14 +344,14 @@ class KillFault(Fault):
             machine = world.machine(name)
             assert isinstance(machine, Killable)
             await machine.kill()
-        return (Proof(what="gone", shown=self.shown),)
+        return (Evidence(what="gone", shown=self.shown),)
 
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if "evidence" in self.fail:
             raise self.fail["evidence"]
-        return (Proof(what="still gone", shown=True),)
+        return (Evidence(what="still gone", shown=True),)
 
-    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Proof, ...]:
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self.heals += 1
         self.healing.set()
         if self.heal_gate is not None:
@@ -361,15 +361,19 @@ class KillFault(Fault):
         held, self.held = self.held, ()
         for name in held:
             await world.release(name)
-        return (Proof(what="back", shown=self.heal_proven),)
+        return (Evidence(what="back", shown=self.heal_proven),)
 
 
 def open_run(
-    spool: Spool, folder: Path, system: FakeSystem, timeout_s: float = 1.0, observer: Observer | None = None
+    spool: Spool,
+    directory: Path,
+    system: FakeSystem,
+    timeout_s: float = 1.0,
+    observer: Observer | None = None,
 ) -> RunContext:
-    """Return the context of a run that records into `folder`, for tests of a single phase."""
+    """Return the context of a run that records into `directory`, for tests of a single phase."""
     scenario = Scenario(name="part", mode=Mode.SYNC, operation_timeout_s=timeout_s)
-    recording = Recording(folder, scenario, system, Appends())
+    recording = Recording(directory, scenario, system, Appends())
     run = RunContext(recording, FakeCluster, (), Interrupts(), observer or Observer())
     run.open_files(spool)
     return run

@@ -16,7 +16,7 @@ USUAL = {
     "The base class": "System SystemConfig Timeout NodeStatus Role wait_for_roles",
     "The contract": "contract_for Contract CopyRules FailoverRules ReadRules Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
-    "Machines": "Machine Process Completed Cluster OwnFiles UserFolders NamedProcesses",
+    "Machines": "Machine Process Completed Cluster OwnFiles UserDirectories NamedProcesses",
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
     "Helpers": "servers.asking servers.until servers.output_of servers.write_file servers.endpoint "
     "servers.cannot_connect together",
@@ -28,9 +28,9 @@ SPECIAL = {
     "the setting `parameters`": "servers.ServerOptions servers.server_parameters servers.check_parameter "
     "servers.describe_given servers.server_timeout servers.timeout_s",
     "the setting `failover_after_s`": "servers.FailoverAfter servers.FAILOVER_AFTER_S servers.failover_timeouts",
-    "the time-outs of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
+    "the timeouts of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
     "transactions": "COUNTER IsolationLevel",
-    "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Remedy Procedure",
+    "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
     "`fault_scenarios` and `controls`": "OwnFaultScenario InjectionSpec Control",

@@ -1,8 +1,8 @@
 """Measures the controls on real processes, and writes their table into a page, for `make controls`.
 
-python -m tests.support.pages.known_bad PAGE FOLDER [quiet] [busy] [SYSTEM...]
+python -m tests.support.pages.known_bad PAGE DIRECTORY [quiet] [busy] [SYSTEM...]
 
-Each system has a batch in FOLDER for each kind of host. A second call resumes those that have not finished.
+Each system has a batch in DIRECTORY for each kind of host. A second call resumes those that have not finished.
 """
 
 import contextlib
@@ -28,13 +28,13 @@ HOSTS = {"quiet": 0, "busy": 4}
 _BUSY_LOOP = ("setpriv", "--pdeathsig", "KILL", "sh", "-c", "while :; do :; done")
 
 
-def measure(folder: Path, chosen: Sequence[str]) -> None:
+def measure(directory: Path, chosen: Sequence[str]) -> None:
     """Run the unfinished batches of the chosen hosts and systems. To choose none means all."""
     if unknown := set(chosen) - {*HOSTS, *SYSTEMS}:
         sys.exit(f"{min(unknown)} is none of {', '.join((*HOSTS, *SYSTEMS))}")
     for host in [each for each in HOSTS if each in chosen] or HOSTS:
         for system in [each for each in SYSTEMS if each in chosen] or SYSTEMS:
-            if not _finished(batch := folder / f"{system}-{host}"):
+            if not _finished(batch := directory / f"{system}-{host}"):
                 repeat = SYSTEMS[system][list(HOSTS).index(host)]
                 command = [sys.executable, "-m", "tests.support.campaigns.known_bad", "--backend=local"]
                 with contextlib.ExitStack() as loops:
@@ -47,43 +47,46 @@ def measure(folder: Path, chosen: Sequence[str]) -> None:
                 sys.exit(f"{batch} did not finish, so the page is left as it was")
 
 
-def write(page: Path, folder: Path) -> None:
-    """Put a row for each control into the page, with the figures of the finished batches in the folder."""
-    rows = sorted(_rows(folder), key=lambda row: row[0])
+def write(page: Path, directory: Path) -> None:
+    """Put a row for each control into the page, with the figures of the finished batches in the directory."""
+    rows = sorted(_rows(directory), key=lambda row: row[0])
     lines = ("| failure | control | quiet | busy |", "| --- " * 4 + "|", *(line for _, line in rows), "")
     page.write_text(replace_part(page.read_text("utf-8"), "make controls", "\n".join(lines)), "utf-8")
 
 
-def _rows(folder: Path) -> Iterator[tuple[int, str]]:
+def _rows(directory: Path) -> Iterator[tuple[int, str]]:
     for system in SYSTEMS:
-        measured = [_finished(folder / f"{system}-{host}") for host in HOSTS]
+        measured = [_finished(directory / f"{system}-{host}") for host in HOSTS]
         for control in BY_SYSTEM[system]:
-            figures = " | ".join(
-                _figure(cells.get((control.fault_scenario, str(control)))) for cells in measured
+            statistics = " | ".join(
+                _figure(test_cases.get((control.fault_scenario, str(control)))) for test_cases in measured
             )
             place = list(fault_scenarios.of_system(system)).index(control.fault_scenario)
-            yield place, f"| `{control.fault_scenario}` | {system}: `{control}` | {figures} |"
+            yield place, f"| `{control.fault_scenario}` | {system}: `{control}` | {statistics} |"
 
 
 def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
-    """Return the cells of a batch by failure and control, or none unless the batch has run to its end."""
+    """Return the test cases of a batch by failure and control, or none unless the batch has run to its end."""
     if not (batch / BATCH_FILE).is_file():
         return {}
     result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=ControlsResult)
     return {
-        (cell.fault_scenario, cell.control): cell
-        for cell in result.cells
+        (test_case.fault_scenario, test_case.control): test_case
+        for test_case in result.test_cases
         if not (result.interrupted or result.gaps)
     }
 
 
-def _figure(cell: ControlOutcome | None) -> str:
-    if cell is None:
+def _figure(test_case: ControlOutcome | None) -> str:
+    if test_case is None:
         return "not measured"
-    others = {"inconclusive": cell.inconclusive, "**ticked**": cell.ticked}
-    others["without a verdict"] = cell.runs - cell.caught - sum(others.values())
+    others = {"inconclusive": test_case.inconclusive, "**ticked**": test_case.ticked}
+    others["without a verdict"] = test_case.runs - test_case.caught - sum(others.values())
     return ", ".join(
-        (f"{cell.caught} of {cell.runs}", *(f"{count} {how}" for how, count in others.items() if count))
+        (
+            f"{test_case.caught} of {test_case.runs}",
+            *(f"{count} {how}" for how, count in others.items() if count),
+        )
     )
 
 

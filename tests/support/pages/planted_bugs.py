@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.text import plural
 from tests.support.campaigns.planted_bugs import CANARY, CORRECT, SelfTest
 from tests.support.pages.marked_parts import replace_part
@@ -24,7 +24,11 @@ def write(page: Path, printed: bytes) -> None:
         result = msgspec.json.decode(printed, type=SelfTest)
     except msgspec.DecodeError:
         sys.exit(f"the self-test gave no result, so {page} is left as it was")
-    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_RUN for cell in result.cells):
+    if (
+        result.interrupted
+        or result.gaps
+        or any(test_case.state is TestCaseState.NOT_RUN for test_case in result.test_cases)
+    ):
         sys.exit(f"the self-test did not finish, so {page} is left as it was")
     mark = f"make planted-bugs: {result.backend}"
     page.write_text(replace_part(page.read_text("utf-8"), mark, table(result)), "utf-8")
@@ -50,9 +54,12 @@ def _summary(result: SelfTest) -> Iterator[str]:
     found = f"{result.found} of {plural(len(result.bugs) - waiting, 'bug')} found"
     yield f"{found}; {waiting} wait for a fault." if waiting else f"{found}."
     titles = {CANARY: "The canary, which has no bug", CORRECT: "The correct store"}
-    for cell in (each for each in result.cells if each.name in titles):
-        runs = f"{cell.alike} of {plural(cell.runs, 'run')}"
-        yield f"{titles[cell.name]}: {cell.state.outcome} in {runs}, of {cell.seconds:.0f} s together."
+    for test_case in (each for each in result.test_cases if each.name in titles):
+        runs = f"{test_case.alike} of {plural(test_case.runs, 'run')}"
+        yield (
+            f"{titles[test_case.name]}: {test_case.state.outcome} in {runs}, "
+            f"of {test_case.seconds:.0f} s together."
+        )
 
 
 if __name__ == "__main__":

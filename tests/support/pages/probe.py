@@ -1,10 +1,10 @@
 """Probes every shipped system, and writes the table of docs/explanation/probe.md.
 
-    python -m tests.support.pages.probe FOLDER [NAME...]
+    python -m tests.support.pages.probe DIRECTORY [NAME...]
 
-Each row is one `acked verify --probe` in a folder of its own, so the same command goes on after an interrupt. A
+Each row is one `acked verify --probe` in a directory of its own, so the same command goes on after an interrupt. A
 row without a verdict runs again. If a row fails, a power cut must confirm that. A NAME is the beginning of
-the folders to run, such as `redis`.
+the directories to run, such as `redis`.
 """
 
 import re
@@ -34,7 +34,7 @@ class Row(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name of the row's folder."""
+        """The name of the row's directory."""
         return "-".join(re.findall(r"\w+", f"{self.system} {self.label}"))
 
 
@@ -76,34 +76,39 @@ ROWS = (
 
 
 def verify(row: Row, fault_scenario: str, root: Path, *, run: bool) -> BatchResult | None:
-    """Return the result of one cell if it has a verdict. Otherwise `run` it first."""
-    folder = root / row.name / fault_scenario
-    for path in folder.glob(f"*/{BATCH_FILE}"):
+    """Return the result of one test case if it has a verdict. Otherwise `run` it first."""
+    directory = root / row.name / fault_scenario
+    for path in directory.glob(f"*/{BATCH_FILE}"):
         result = msgspec.json.decode(path.read_bytes(), type=BatchResult)
         if result.verdict in (Verdict.PASSED, Verdict.FAILED):
             return result
     if not run:
         return None
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    options = [f"--system={row.system}", f"--scenario={fault_scenario}", f"--results={folder}", *row.options]
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    options = [
+        f"--system={row.system}",
+        f"--scenario={fault_scenario}",
+        f"--results={directory}",
+        *row.options,
+    ]
     if row.config:
-        (file := folder.parent / row.config[0]).write_text(row.config[1])
+        (file := directory.parent / row.config[0]).write_text(row.config[1])
         options.append(f"--config={file}")
     print(f"== {row.name}: {fault_scenario}", flush=True)
     subprocess.run([sys.executable, "-m", "harness", "verify", *options], check=False)
     return verify(row, fault_scenario, root, run=False)
 
 
-def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
+def make_test_cases(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
     """Return one row of the table."""
     result = verify(row, "probe", root, run=run)
-    if not result or not (probed := result.cells[0].example) or not (found := probed.measurement):
+    if not result or not (probed := result.test_cases[0].example) or not (found := probed.measurement):
         return row.system, row.label, "", "", "", "not measured"
-    outcome = "more than promised" if found.exceeds else "as promised"
+    outcome = "more than guaranteed" if found.exceeds else "as guaranteed"
     if result.verdict is Verdict.FAILED:
         crash = verify(row, "all-lose-power", root, run=run)
-        cut = crash.cells[0].example if crash else None
+        cut = crash.test_cases[0].example if crash else None
         lost = f"a power cut lost {cut.lost} of {cut.looked_for}" if cut and cut.lost else "not confirmed"
         outcome = f"**failed**; {lost}"
     waits = [each.behaviour.removeprefix("waits for ") for each in found.copies]
@@ -111,9 +116,9 @@ def cells(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
     return row.system + (f" {version[0]}" if version else ""), row.label, *(*waits, "", "")[:3], outcome
 
 
-def main(folder: str, *names: str) -> int:
+def main(directory: str, *names: str) -> int:
     """Run what is missing, and write the table. Return 1 if it has a gap."""
-    rows = [cells(row, Path(folder), run=row.name.startswith(names or "")) for row in ROWS]
+    rows = [make_test_cases(row, Path(directory), run=row.name.startswith(names or "")) for row in ROWS]
     table = "\n".join(f"| {' | '.join(row)} |" for row in (HEAD, ("---",) * len(HEAD), *rows))
     PAGE.write_text(
         re.sub(r"(?s)(<!-- make measured -->).*?(<!-- end -->)", rf"\1\n\n{table}\n\n\2", PAGE.read_text())

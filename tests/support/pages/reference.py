@@ -26,7 +26,7 @@ from harness.scenario.scenario import Scenario
 from tests.support.pages import adapter_api
 from tests.support.pages.marked_parts import replace_part
 
-FOLDER = Path(__file__).parents[3] / "docs/reference"
+DIRECTORY = Path(__file__).parents[3] / "docs/reference"
 
 _RANGE = r"  \[[\d<=]*x[<>][^]]*]|; [\d<=]*x[<>][^]]*"
 """How click states the range of a number, as in `[x>=1]`."""
@@ -54,12 +54,12 @@ def current_pages() -> dict[Path, str]:
     }
     pages = {}
     for name, contents in parts.items():
-        text = (FOLDER / name).read_text("utf-8")
+        text = (DIRECTORY / name).read_text("utf-8")
         for mark, lines in contents.items():
             text = replace_part(
                 text, f"make reference: {mark}", re.sub(r"\n{3,}", "\n\n", "\n".join(lines).strip()) + "\n"
             )
-        pages[FOLDER / name] = text
+        pages[DIRECTORY / name] = text
     return pages
 
 
@@ -189,8 +189,8 @@ def _escaped(text: str) -> str:
     return re.sub(r"(`[^`]*`)|(--[a-z][a-z-]*)", lambda match: match[1] or f"`{match[2]}`", text)
 
 
-def _row(*cells: str) -> str:
-    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
+def _row(*texts: str) -> str:
+    return "| " + " | ".join(text.replace("|", r"\|") for text in texts) + " |"
 
 
 if __name__ == "__main__":

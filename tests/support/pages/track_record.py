@@ -12,14 +12,14 @@ from pathlib import Path
 
 import msgspec
 
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.scenario.builtin import known_issues
 from harness.text import escape_invisible
 from tests.support.campaigns.track_record import COLUMNS, TrackRecord
 from tests.support.pages.marked_parts import replace_part
 
 _SHOWN = [column for column in COLUMNS if column not in ("case", "expected")]
-_FOLDER = Path(__file__).parents[3] / "docs/explanation"
+_DIRECTORY = Path(__file__).parents[3] / "docs/explanation"
 
 
 def write(page: Path, printed: bytes) -> None:
@@ -28,7 +28,11 @@ def write(page: Path, printed: bytes) -> None:
         result = msgspec.json.decode(printed, type=TrackRecord)
     except msgspec.DecodeError:
         sys.exit(f"the calibration gave no result, so {page} is left as it was")
-    if result.interrupted or result.gaps or any(cell.state is CellState.NOT_RUN for cell in result.cells):
+    if (
+        result.interrupted
+        or result.gaps
+        or any(test_case.state is TestCaseState.NOT_RUN for test_case in result.test_cases)
+    ):
         sys.exit(f"the calibration did not finish, so {page} is left as it was")
     table = "\n".join(_lines(result)) + "\n"
     page.write_text(replace_part(page.read_text("utf-8"), "make track-record", table), "utf-8")
@@ -39,14 +43,16 @@ def _lines(result: TrackRecord) -> Iterator[str]:
     yield f"| case | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
     catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}
-    for known_issue in result.cells:
+    for known_issue in result.test_cases:
         path, known = catalogue[known_issue.name]
         name = (
-            f"[{known_issue.name}]({os.path.relpath(path, _FOLDER)})" if path.exists() else known_issue.name
+            f"[{known_issue.name}]({os.path.relpath(path, _DIRECTORY)})"
+            if path.exists()
+            else known_issue.name
         )
         about = _escaped(f"{known.setting}; {known.fault}")
-        cells = (_escaped(known_issue.row[column]) for column in _SHOWN)
-        yield f"| {name}: {about} ([source]({known.source})) | {' | '.join(cells)} |"
+        test_cases = (_escaped(known_issue.row[column]) for column in _SHOWN)
+        yield f"| {name}: {about} ([source]({known.source})) | {' | '.join(test_cases)} |"
 
 
 def _escaped(text: str) -> str:

@@ -45,7 +45,7 @@ class Lone:
         names = [f"n{number}" for number in range(1, count + 1)]
         members = tuple(Member(name=one, host="-", port=1) for one in names)
         self.record = record_of(*names)
-        meta = meta or fx.Meta(identity=name, promised=max(epochs, default=0), record=self.record)
+        meta = meta or fx.Meta(identity=name, current_epoch=max(epochs, default=0), record=self.record)
         self.node = Node(
             NodeSettings(name=name, members=members, **changes),
             Recovered(meta=meta, log=Log(frames=entries(1, *epochs))),
@@ -118,7 +118,7 @@ class Lone:
         self.hear(
             peer,
             ms.Follow(
-                epoch=self.node.core.meta.promised,
+                epoch=self.node.core.meta.current_epoch,
                 stream=stream,
                 identity=identity or peer,
                 base=base,
@@ -132,7 +132,7 @@ class Lone:
 
     def confirm(self, peer: str, upto: int, now: int, *, stream: int = 7, epoch: int | None = None) -> None:
         """Let a replica confirm that it has flushed everything up to an entry."""
-        epoch = self.node.core.meta.promised if epoch is None else epoch
+        epoch = self.node.core.meta.current_epoch if epoch is None else epoch
         self.hear(peer, ms.Appended(epoch=epoch, stream=stream, flushed=upto, written=upto, clock=1), now)
 
     def answers(self) -> dict[int, dict[str, Any]]:
@@ -147,11 +147,13 @@ def beat(epoch: int, *, commit: int = 0, stream: int = 0, echo: int = 0, at: int
     )
 
 
-def beat_reply(epoch: int, at: int, record: Record, *, identity: str, promised: int = 0) -> ms.HeartbeatReply:
+def beat_reply(
+    epoch: int, at: int, record: Record, *, identity: str, current_epoch: int = 0
+) -> ms.HeartbeatReply:
     """A replica's answer to a heartbeat that was sent at `at`."""
     return ms.HeartbeatReply(
         epoch=epoch,
-        promised=promised or epoch,
+        current_epoch=current_epoch or epoch,
         at=at,
         identity=identity,
         clock=1,

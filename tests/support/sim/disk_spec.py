@@ -15,7 +15,7 @@ from nodes.reference.files import Files
 
 Operation = tuple[Any, ...]
 Contents = dict[str, bytes | None]
-"""What is there by path: a file's bytes, None for a folder."""
+"""What is there by path: a file's bytes, None for a directory."""
 
 SECTOR = 512
 
@@ -25,13 +25,13 @@ def carry_out(files: Files, operation: Operation, *, root: str = "") -> None:
     name, *arguments = operation
     paths = [Path(root + argument) for argument in arguments if isinstance(argument, str)]
     if name == "mkdir":
-        files.make_folder(paths[0])
+        files.make_directory(paths[0])
     elif name == "rename":
         files.rename(paths[0], paths[1])
     elif name == "unlink":
         files.unlink(paths[0])
-    elif name == "sync_folder":
-        files.sync_folder(paths[0])
+    elif name == "sync_directory":
+        files.sync_directory(paths[0])
     elif name != "writeback":
         descriptor = files.open(paths[0], create=name == "write", truncate=name == "truncate")
         try:
@@ -47,12 +47,12 @@ def carry_out(files: Files, operation: Operation, *, root: str = "") -> None:
             files.close(descriptor)
 
 
-class _Story:
+class _Explanation:
     """What became of names and files, as processes saw it."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self.trees: list[dict[str, int | None]] = [{}]
-        """Since the last flush of a folder: the number of each path's file, None for a folder."""
+        """Since the last flush of a directory: the number of each path's file, None for a directory."""
         self.files: list[list[tuple[bytes, str]]] = []
         """For each file what it held since its last flush, and how it came to that."""
         for name, path, *arguments in operations:
@@ -63,7 +63,7 @@ class _Story:
         if name == "write" and path not in tree:
             self.files.append([(b"", "")])
             self.trees.append(tree := tree | {path: len(self.files) - 1})
-        if name == "sync_folder":
+        if name == "sync_directory":
             del self.trees[:-1]
         elif name == "mkdir":
             self.trees.append({**tree, path: None})
@@ -118,34 +118,34 @@ def _content_allowed(states: list[tuple[bytes, str]], found: bytes) -> bool:
 
 def allows(operations: Sequence[Operation], found: Contents) -> bool:
     """Tell whether a power cut after `operations` may leave what was found."""
-    story = _Story(operations)
+    explanation = _Explanation(operations)
     return any(
         tree.keys() == found.keys()
         and all(
             content is None
             if number is None
-            else content is not None and _content_allowed(story.files[number], content)
+            else content is not None and _content_allowed(explanation.files[number], content)
             for number, content in ((tree[path], found[path]) for path in tree)
         )
-        for tree in story.trees
+        for tree in explanation.trees
     )
 
 
 def allowed(operations: Sequence[Operation]) -> Iterator[Contents]:
     """Yield all that a power cut after `operations` may leave; some of it more than once."""
-    story = _Story(operations)
+    explanation = _Explanation(operations)
 
     def contents(number: int | None) -> list[bytes | None]:
         if number is None:
             return [None]
-        states = story.files[number]
+        states = explanation.files[number]
         return [
             b"".join(sectors)[:length]
             for length in _lengths(states)
             for sectors in itertools.product(*(_sectors(states, at) for at in range(0, length, SECTOR)))
         ]
 
-    for tree in story.trees:
+    for tree in explanation.trees:
         for chosen in itertools.product(*(contents(number) for number in tree.values())):
             yield dict(zip(tree, chosen, strict=True))
 

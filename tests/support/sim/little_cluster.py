@@ -25,10 +25,10 @@ class Little:
     """A cluster of n1, n2, …, and what is needed to run programs on it."""
 
     def __init__(
-        self, monkeypatch: pytest.MonkeyPatch, folder: Path, *, count: int = 2, seed: int = 1
+        self, monkeypatch: pytest.MonkeyPatch, directory: Path, *, count: int = 2, seed: int = 1
     ) -> None:
         names = tuple(f"n{number}" for number in range(1, count + 1))
-        self.cluster = SimulatedCluster(ClusterConfig(names=names, folder=folder, seed=seed))
+        self.cluster = SimulatedCluster(ClusterConfig(names=names, directory=directory, seed=seed))
         self.loop = asyncio.get_running_loop()
         self._programs: dict[str, Program] = {}
         monkeypatch.setattr(plugins, "import_builtin", lambda name: self._run)
@@ -119,12 +119,12 @@ def run(scenario: Callable[[], Awaitable[T]]) -> T:
 class World:
     """What tests get from the fixture: `run` a scenario that is given a little cluster."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
-        self._monkeypatch, self._folder = monkeypatch, folder
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, directory: Path) -> None:
+        self._monkeypatch, self._directory = monkeypatch, directory
 
     def run(self, scenario: Callable[[Little], Awaitable[T]], **config: Any) -> T:
         async def whole() -> T:
-            little = Little(self._monkeypatch, self._folder, **config)
+            little = Little(self._monkeypatch, self._directory, **config)
             try:
                 return await scenario(little)
             finally:

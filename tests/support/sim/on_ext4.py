@@ -1,6 +1,6 @@
 """Does operations on a real ext4 file system, cuts its power, and reports what is left.
 
-    python -m tests.support.sim.on_ext4 FOLDER < tasks > found
+    python -m tests.support.sim.on_ext4 DIRECTORY < tasks > found
 
 A program of its own, because it moves into its own mount namespace: what it mounts is nobody else's, and gone
 when it ends. Input and output are Python literals: a list of (flag of the shutdown, operations), and one of
@@ -45,11 +45,11 @@ def shell(script: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def left(folder: Path) -> Contents:
-    """Return what is in a folder."""
+def left(directory: Path) -> Contents:
+    """Return what is in a directory."""
     return {
-        f"/{path.relative_to(folder)}": path.read_bytes() if path.is_file() else None
-        for path in sorted(folder.rglob("*"))
+        f"/{path.relative_to(directory)}": path.read_bytes() if path.is_file() else None
+        for path in sorted(directory.rglob("*"))
     }
 
 
@@ -62,25 +62,25 @@ def unmount(disk: Ext4Disk) -> None:
     asyncio.run(disk.released())
 
 
-def survive(disk: Ext4Disk, folder: Path, flag: int, operations: Sequence[Operation]) -> Contents:
-    """Do the operations in a new folder, shut the file system down in this way, and return what is left.
+def survive(disk: Ext4Disk, directory: Path, flag: int, operations: Sequence[Operation]) -> Contents:
+    """Do the operations in a new directory, shut the file system down in this way, and return what is left.
 
     The file system is mounted before and after.
     """
     files = HostFiles()
-    files.make_folder(folder)
-    files.sync_folder(folder)
+    files.make_directory(directory)
+    files.sync_directory(directory)
     for operation in operations:
         if operation[0] == "writeback":
-            write_back(Path(f"{folder}{operation[1]}"), *operation[2:])
+            write_back(Path(f"{directory}{operation[1]}"), *operation[2:])
         else:
-            carry_out(files, operation, root=str(folder))
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+            carry_out(files, operation, root=str(directory))
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", flag))
     os.close(descriptor)
     unmount(disk)
     mount(disk)
-    return left(folder)
+    return left(directory)
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""The store's storage at work on a simulated disk, with a note at each step of what it has promised until then."""
+"""The store's storage at work on a simulated disk, with a note at each step of what it has guaranteed until then."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -45,7 +45,7 @@ class Version:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Promise:
+class Guarantee:
     """What the store may find at its next start: one of these logs, and one of these metas (None: any)."""
 
     versions: tuple[Version, ...]
@@ -58,9 +58,9 @@ class Promise:
         found = storage.recovered
         if not any(version.holds(found) for version in self.versions):
             what = f"snapshot {found.snapshot}, entries {found.log.base + 1} to {found.log.last}"
-            return f"found {what}; promised {' or '.join(map(str, self.versions))}"
+            return f"found {what}; guaranteed {' or '.join(map(str, self.versions))}"
         if None not in self.metas and found.meta not in self.metas:
-            return f"found {found.meta}; promised one of {self.metas}"
+            return f"found {found.meta}; guaranteed one of {self.metas}"
         kept = [
             content or b"" for path, content in disk.contents().items() if path.startswith(f"{HOME}/cut/")
         ]
@@ -71,22 +71,22 @@ class Promise:
 
 @dataclass(frozen=True, kw_only=True)
 class Moment:
-    """A moment at which the machine may lose its power: where, the disk then, and what was promised."""
+    """A moment at which the machine may lose its power: where, the disk then, and what was guaranteed."""
 
     where: str
     disk: SimulatedDisk
-    promise: Promise
+    guarantee: Guarantee
 
 
-BLANK = Promise(versions=(Version(entries={}),), metas=(None,))
+BLANK = Guarantee(versions=(Version(entries={}),), metas=(None,))
 
 
 class Life:
     """A store from its start to its end on `disk`; `moments` has one before each change, and the end."""
 
-    def __init__(self, disk: SimulatedDisk, promise: Promise = BLANK, *, epoch: int = 101) -> None:
+    def __init__(self, disk: SimulatedDisk, guarantee: Guarantee = BLANK, *, epoch: int = 101) -> None:
         self.disk = disk
-        self.promise = promise
+        self.guarantee = guarantee
         self.moments: list[Moment] = []
         self._epoch = epoch
         self._doing = "start"
@@ -97,28 +97,28 @@ class Life:
         kept = {index: found.log.frame(index) for index in range(found.log.base + 1, found.log.last + 1)}
         # What is read at a start is made durable by it: the node may count on it from now on.
         version = Version(snapshot=found.snapshot, entries=kept, floor=found.log.last)
-        self.promise = replace(promise, versions=(version,), metas=(found.meta,))
+        self.guarantee = replace(guarantee, versions=(version,), metas=(found.meta,))
 
     def _step(self, name: str, path: Path | None) -> None:
         self._note(f"{self._doing}, before {name} {path}")
 
     def _note(self, where: str) -> None:
         self.moments.append(
-            Moment(where=where, disk=clone(self.disk, Same(last=False)), promise=self.promise)
+            Moment(where=where, disk=clone(self.disk, Same(last=False)), guarantee=self.guarantee)
         )
 
     @contextmanager
     def _turning(self, doing: str, version: Version) -> Iterator[None]:
         """Have what is there and `version` both allowed, and then only that."""
         self._doing = doing
-        before = self.promise
-        self.promise = replace(before, versions=(*before.versions, version))
+        before = self.guarantee
+        self.guarantee = replace(before, versions=(*before.versions, version))
         yield
-        self.promise = replace(self.promise, versions=(version,))
+        self.guarantee = replace(self.guarantee, versions=(version,))
 
     @property
     def _version(self) -> Version:
-        (version,) = self.promise.versions
+        (version,) = self.guarantee.versions
         return version
 
     # What the server does
@@ -129,8 +129,8 @@ class Life:
         frames = self._frames(self._last, count, size)
         entries = self._version.entries | {position(frame)[0]: frame for frame in frames}
         self._last += count
-        # A rotation in the middle makes durable what went before; that is more than was promised.
-        self.promise = replace(self.promise, versions=(replace(self._version, entries=entries),))
+        # A rotation in the middle makes durable what went before; that is more than was guaranteed.
+        self.guarantee = replace(self.guarantee, versions=(replace(self._version, entries=entries),))
         self.storage.wal.write(frames)
 
     def _frames(self, after: int, count: int, size: int = 60) -> tuple[bytes, ...]:
@@ -146,7 +146,7 @@ class Life:
         during()
         self._doing = "end of flush"
         self.files.end_sync(flush)
-        self.promise = replace(self.promise, versions=(replace(self._version, floor=upto),))
+        self.guarantee = replace(self.guarantee, versions=(replace(self._version, floor=upto),))
         self.storage.wal.synced(upto)
 
     def append(self, *counts: int) -> None:
@@ -167,23 +167,23 @@ class Life:
         left = {index: frame for index, frame in before.entries.items() if index <= after}
         with self._turning(f"cut after {after}", replace(before, entries=left, floor=after)):
             self.storage.wal.truncate(after, removed)
-        self.promise = replace(self.promise, aside=(*self.promise.aside, b"".join(removed)))
+        self.guarantee = replace(self.guarantee, aside=(*self.guarantee.aside, b"".join(removed)))
         self._last = after
         self._epoch += 100
 
-    def save_meta(self, promised: int) -> None:
-        self._doing = f"meta {promised}"
-        before = self.promise.metas
+    def save_meta(self, current_epoch: int) -> None:
+        self._doing = f"meta {current_epoch}"
+        before = self.guarantee.metas
         record = Record(
-            epoch=promised,
+            epoch=current_epoch,
             seq=1,
-            members={f"n{number}": f"disk {promised}" * 20 for number in range(9)},
+            members={f"n{number}": f"disk {current_epoch}" * 20 for number in range(9)},
             need=5,
         )  # larger than a sector
-        meta = replace(self.storage.recovered.meta, promised=promised, record=record)
-        self.promise = replace(self.promise, metas=(*before, meta))
+        meta = replace(self.storage.recovered.meta, current_epoch=current_epoch, record=record)
+        self.guarantee = replace(self.guarantee, metas=(*before, meta))
         self.storage.meta_file.save(meta)
-        self.promise = replace(self.promise, metas=(meta,))
+        self.guarantee = replace(self.guarantee, metas=(meta,))
 
     def snapshot(self, back: int) -> None:
         """Write a snapshot of the state that misses the last entries."""
@@ -219,7 +219,7 @@ class Life:
     def _parts(self, index: int) -> Sequence[bytes]:
         """Return what another node would send."""
         files = SimulatedDisk(Same(last=True)).view("other")
-        files.make_folder(HOME)
+        files.make_directory(HOME)
         writer = SnapshotWriter(HOME, index, [(self._epoch, 1, index)], files=files)
         writer.rows(ROWS)
         writer.finish()

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 from harness.batch.known_findings import KnownFinding
 from harness.nightly import history_cache, history_page
-from harness.nightly.plan import NightPlan
+from harness.nightly.plan import NightlyPlan
 from harness.verdict import Verdict
 from tests.support.nightly_records import run, save
 
@@ -24,10 +24,10 @@ def real(tmp_path_factory):
     for code, (name, settings) in enumerate({"good": {}, "bad": {"bug": "ack-before-local-flush"}}.items()):
         scenario = {"name": "s", "mode": "quorum", "backend": "sim", "time_limit_s": 1, "settings": settings}
         (home / "s.yaml").write_text(str(scenario))
-        argv = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--night", name)
+        argv = (sys.executable, "-m", "harness", "nightly", "plan.yaml", "--name", name)
         done = subprocess.run(argv, cwd=home, capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stdout + done.stderr
-    return home / "nights/index.html"
+    return home / "nightly/index.html"
 
 
 @pytest.fixture(scope="module")
@@ -38,14 +38,14 @@ def many(tmp_path_factory):
     for number in range(40):
         runs = (
             run(BROKEN, *[HOSTILE] * (number >= 37)),
-            run("shaky", doubt=number == 37),
+            run("shaky", inconclusive_finding=number == 37),
             run("known", "old", version=HOSTILE),
             run("crashing", verdict=Verdict.ERROR, error=HOSTILE),
         )
-        night = save(root, number, *runs, known=known, harness=HOSTILE, commit=HOSTILE)
-        (night / "report.html").touch()
-    night.rename(root / "javascript:alert(1)")
-    plan = NightPlan(name=HOSTILE, budget_s=60, cells=())
+        nightly_run = save(root, number, *runs, known=known, harness=HOSTILE, commit=HOSTILE)
+        (nightly_run / "report.html").touch()
+    nightly_run.rename(root / "javascript:alert(1)")
+    plan = NightlyPlan(name=HOSTILE, budget_s=60, test_cases=())
     history_page.write(root, plan.name, history_cache.recall_all(root, plan), link_runs=True)
     return root / "index.html"
 

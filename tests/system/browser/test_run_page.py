@@ -32,18 +32,20 @@ def acked(*arguments: object, cwd: Path | None = None) -> int:
 
 @pytest.fixture(scope="module")
 def failed(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("a failed run")
+    directory = tmp_path_factory.mktemp("a failed run")
     bug = "--set=settings.bug=promote-the-shortest-log"
-    assert acked("run", SCENARIO, "--backend=sim", bug, "--set=workload.rate=80", "--folder", folder) == 1
-    return folder / "report.html"
+    assert (
+        acked("run", SCENARIO, "--backend=sim", bug, "--set=workload.rate=80", "--directory", directory) == 1
+    )
+    return directory / "report.html"
 
 
-def test_the_first_screen_shows_the_promise_the_finding_and_one_cause(visit: Visit, failed: Path) -> None:
+def test_the_first_screen_shows_the_guarantee_the_finding_and_one_cause(visit: Visit, failed: Path) -> None:
     page, result = visit(failed), json.loads(failed.with_name("results.json").read_text())
     finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost"
     expect(page.get_by_role("heading", name=f"{finding}, and semi_sync forbids it")).to_be_in_viewport()
     expect(page.locator(".verdict p")).to_contain_text("n3")
-    expect(page.get_by_text("The promise:")).to_be_in_viewport()
+    expect(page.get_by_text("The guarantee:")).to_be_in_viewport()
     expect(page.locator(".cause")).to_be_in_viewport(ratio=1)
     assert page.locator(".finding").count() > 10
     assert page.locator(".finding:visible").count() == 0
@@ -64,7 +66,7 @@ def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_tick(
 ) -> None:
     page = visit(failed)
     row = page.locator(".checks tr", has_text="staleness")
-    expect(row.locator(".badge")).to_have_text(re.compile("^[^✔]*not judged$"))
+    expect(row.locator(".badge")).to_have_text(re.compile("^[^✔]*not applicable$"))
     row.get_by_role("link").click()
     expect(page.locator(":target + dd")).to_be_in_viewport()
     expect(page.locator(":target + dd")).to_contain_text("bound")
@@ -98,32 +100,32 @@ def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, faile
 
 
 def test_the_run_page_escapes_hostile_text(visit: Visit, failed: Path, tmp_path: Path) -> None:
-    folder = shutil.copytree(failed.parent, tmp_path / "run")
-    result = json.loads((folder / "results.json").read_text())
-    result["version"] = result["episodes"][0]["fault"] = result["checks"][0]["summary"] = HOSTILE
+    directory = shutil.copytree(failed.parent, tmp_path / "run")
+    result = json.loads((directory / "results.json").read_text())
+    result["version"] = result["injections"][0]["fault"] = result["checks"][0]["summary"] = HOSTILE
     result["causes"][0] |= {"title": HOSTILE, "sentence": HOSTILE, "steps": [{"at_ns": 1, "text": HOSTILE}]}
-    (folder / "results.json").write_text(json.dumps(result))
-    log = folder / "logs/n1" / os.fsdecode(b'"><b>#?\xff.log')
+    (directory / "results.json").write_text(json.dumps(result))
+    log = directory / "logs/n1" / os.fsdecode(b'"><b>#?\xff.log')
     log.parent.mkdir(parents=True, exist_ok=True)
     log.touch()
-    run_page.write_run(Recording(folder))
-    page = visit(folder / "report.html")
+    run_page.write_run(Recording(directory))
+    page = visit(directory / "report.html")
     text = page.locator("main").inner_text()
     assert text.count(ESCAPED) >= 6
     assert not re.search("[\u202e\x1b]", text + page.title())
     assert page.locator("img").count() == 0
     href = page.get_by_role("link", name="<b>").get_attribute("href")
-    assert folder / unquote(href, errors="surrogateescape") == log
+    assert directory / unquote(href, errors="surrogateescape") == log
 
 
-def test_the_page_of_a_passing_cell_names_its_permitted_losses_and_links_to_the_batch(
+def test_the_page_of_a_passing_test_case_names_its_permitted_losses_and_links_to_the_batch(
     visit: Visit, audit: Callable, tmp_path: Path
 ) -> None:
-    case = SCENARIO.parents[2] / "nodes/systems/textbook/01-async-failover.yaml"
+    case = SCENARIO.parents[2] / "nodes/systems/examples/01-async-failover.yaml"
     assert acked("verify", case, "--backend=sim", "--results", tmp_path) == 0
-    page = visit(next(tmp_path.glob("latest/cells/*/report.html")))
+    page = visit(next(tmp_path.glob("latest/test_cases/*/report.html")))
     expect(page.locator(".verdict h2")).to_have_text(re.compile(r"PASSED: \d+ of [\d,]+ .* lost.*permit"))
-    expect(page.locator("#certainty ~ ul").first).to_contain_text("did not apply")
+    expect(page.locator("#confidence ~ ul").first).to_contain_text("did not apply")
     audit(page)
-    page.get_by_role("link", name="all cells").click()
+    page.get_by_role("link", name="all test cases").click()
     expect(page).to_have_url((tmp_path / "latest/report.html").resolve().as_uri())

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from harness.api import Episode, Proof, Verdict
+from harness.api import Evidence, Injection, Verdict
 from harness.history.history import History, Operation, Origin, Outcome
 from harness.history.record.result import RootCause, RunResult
 from harness.report import run_page
@@ -41,10 +41,10 @@ def failed(*arguments):
 
 @pytest.fixture(scope="module")
 def report(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("timeline")
-    (folder / "scenario.yaml").write_text(SCENARIO)
-    failed("run", folder / "scenario.yaml", "--folder", folder / "run")
-    return folder / "run" / "report.html"
+    directory = tmp_path_factory.mktemp("timeline")
+    (directory / "scenario.yaml").write_text(SCENARIO)
+    failed("run", directory / "scenario.yaml", "--directory", directory / "run")
+    return directory / "run" / "report.html"
 
 
 @pytest.fixture
@@ -57,14 +57,14 @@ def live(visit):
     return live
 
 
-def write_page(folder, history, causes=(), episodes=()):
+def write_page(directory, history, causes=(), injections=()):
     """Write the page of a run with these operations."""
     page = run_page.RunPage(
         result=RunResult(name="r", verdict=Verdict.PASSED, mode="async", seed=0),
         scenario=None, info=None, contract=None, started_ns=None, commands=(),
-        timeline=timeline_of(history, causes, episodes),
+        timeline=timeline_of(history, causes, injections),
     )  # fmt: skip
-    (folder / "page.html").write_text(run_page.render_run(page))
+    (directory / "page.html").write_text(run_page.render_run(page))
 
 
 def period(page):
@@ -163,7 +163,7 @@ def test_fingers_pinch_pan_and_tap(report, live):
         assert period(page) == near(start + share * span, span / 2)
 
 
-def test_a_story_step_zooms_the_timeline_and_the_view_can_be_filtered_and_printed(report, live):
+def test_a_explanation_step_zooms_the_timeline_and_the_view_can_be_filtered_and_printed(report, live):
     page = live(report, color_scheme="dark")
     _, whole = period(page)
     link = page.locator(".decisive [data-at-ns]").first
@@ -210,13 +210,13 @@ def test_tooltips_count_exactly_and_a_pasted_log_line_jumps_to_its_time(tmp_path
 
 def test_the_timeline_escapes_hostile_text(tmp_path, live):
     added = Operation(id=0, process=0, f="add", args=(HOSTILE,), call_ns=0, return_ns=S, outcome=Outcome.OK)
-    fault = Episode(
+    fault = Injection(
         id=0,
         fault=HOSTILE,
         targets=(HOSTILE,),
         from_ns=S,
         until_ns=2 * S,
-        injected=(Proof(what="", shown=True),),
+        injected=(Evidence(what="", shown=True),),
     )
     lost = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost="0")
     write_page(tmp_path, History.of([added]), [lost], [fault])

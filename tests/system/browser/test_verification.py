@@ -15,7 +15,7 @@ from playwright.sync_api import expect
 
 from harness.cli.catalog import RECORDS
 from harness.cli.command_line import main
-from harness.history.record.batch_result import CellState
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.summary import FirstTry
 from harness.report import batch_report, junit, markdown
 from harness.verdict import Verdict
@@ -25,7 +25,7 @@ SCHEMAS = Path(__file__).parents[3] / "docs" / "schemas"
 HOSTILE = "</td><img src=x onerror=alert(1)>\"'|\u202e\x1b[2J"
 COMMON = "mode: async\nbackend: sim\nworkload: {name: append, rate: 40}\n"
 SCENARIOS = {
-    "lossy": "promise: no acknowledged write is lost\nfaults: [{partition: {shape: primary-isolated}, at_s: 1}]",
+    "lossy": "guarantee: no acknowledged write is lost\nfaults: [{partition: {shape: primary-isolated}, at_s: 1}]",
     "doubtful": "time_limit_s: 1\nexpect: {failover: shown}",
 }
 
@@ -42,35 +42,36 @@ def validate(name, output):
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory):
+def directory(tmp_path_factory):
     home = tmp_path_factory.mktemp("verify")
     for name, text in SCENARIOS.items():
         (home / f"{name}.yaml").write_text(f"name: {name}\n{COMMON}{text}")
     options = ("--backend=sim", "--mode=async", "--mode=sync", "--scenario=none", "--time-limit=1")
-    return Path(acked("verify", "lossy.yaml", "doubtful.yaml", *options, cwd=home)["folder"])
+    return Path(acked("verify", "lossy.yaml", "doubtful.yaml", *options, cwd=home)["directory"])
 
 
 @pytest.fixture
-def result(folder):
-    return msgspec.json.decode((folder / "batch.json").read_bytes(), type=VerifyResult)
+def result(directory):
+    return msgspec.json.decode((directory / "batch.json").read_bytes(), type=VerifyResult)
 
 
-def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(folder, result, visit):
-    page = visit(folder / "report.html", java_script_enabled=False)
+def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(directory, result, visit):
+    page = visit(directory / "report.html", java_script_enabled=False)
     banner = page.locator(".verdict")
-    assert "FAILED: 0 of 2 runs kept their promise; 1 run broke its promise" in banner.inner_text()
-    assert page.get_by_text(result.cells[0].headline).first.bounding_box()["y"] < 600
+    assert "FAILED: 0 of 2 runs kept their guarantee; 1 run broke its guarantee" in banner.inner_text()
+    assert page.get_by_text(result.test_cases[0].headline).first.bounding_box()["y"] < 600
     assert page.locator("#list tbody tr:visible").count() == 4
     assert page.locator("#filter").is_hidden()
     assert (
-        page.get_by_role("link", name="3 of 3 disks").get_attribute("href") == "cells/sync-none/report.html"
+        page.get_by_role("link", name="3 of 3 disks").get_attribute("href")
+        == "test_cases/sync-none/report.html"
     )
     banner.get_by_role("link", name="doubtful").click()
-    page.wait_for_url("**/cells/doubtful/report.html")
+    page.wait_for_url("**/test_cases/doubtful/report.html")
 
 
-def test_cells_are_filtered_by_verdict_and_text(folder, visit, audit):
-    page = visit(folder / "report.html")
+def test_test_cases_are_filtered_by_verdict_and_text(directory, visit, audit):
+    page = visit(directory / "report.html")
     shown = page.locator("#list tbody tr:visible td > a")
     page.get_by_label("Verdict").select_option("passed")
     expect(shown).to_have_text(["async-none", "sync-none"])
@@ -84,17 +85,19 @@ def test_cells_are_filtered_by_verdict_and_text(folder, visit, audit):
     assert page.pdf().startswith(b"%PDF")
 
 
-def test_the_batch_page_escapes_hostile_text_and_a_skipped_cell_has_no_tick(result, visit, tmp_path):
-    first = FirstTry(verdict=Verdict.ERROR, why=HOSTILE, folder=HOSTILE)
-    cell = replace(result.cells[-1], name=HOSTILE, headline=HOSTILE)
-    run = replace(cell.example, **dict.fromkeys(("name", "headline", "variant", "system"), HOSTILE))
-    cells = (
-        replace(cell, state=CellState.FLAKY, example=replace(run, first_try=first, flaky=True)),
+def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_tick(result, visit, tmp_path):
+    first = FirstTry(verdict=Verdict.ERROR, why=HOSTILE, directory=HOSTILE)
+    test_case = replace(result.test_cases[-1], name=HOSTILE, headline=HOSTILE)
+    run = replace(test_case.example, **dict.fromkeys(("name", "headline", "variant", "system"), HOSTILE))
+    test_cases = (
+        replace(test_case, state=TestCaseState.FLAKY, example=replace(run, first_try=first, flaky=True)),
         replace(
-            cell, state=CellState.SKIPPED, example=replace(run, verdict=Verdict.INCONCLUSIVE, skipped=HOSTILE)
+            test_case,
+            state=TestCaseState.SKIPPED,
+            example=replace(run, verdict=Verdict.INCONCLUSIVE, skipped=HOSTILE),
         ),
     )
-    result = replace(result, cells=cells, headline=HOSTILE)
+    result = replace(result, test_cases=test_cases, headline=HOSTILE)
     (tmp_path / "page.html").write_text(batch_report.render(result, None, {HOSTILE}))
     page = visit(tmp_path / "page.html")
     assert page.locator("img").count() == 0
@@ -106,31 +109,31 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_cell_has_no_tick(resu
         assert "\\u202e" in text and not {"\u202e", "\x1b"} & set(text)
 
 
-def test_junit_and_markdown_report_the_finding(folder, result):
+def test_junit_and_markdown_report_the_finding(directory, result):
     assert (
         result.headline
-        == "0 of 2 runs kept their promise; 1 run broke its promise: lossy; 1 run could not be judged: doubtful; "
+        == "0 of 2 runs kept their guarantee; 1 run broke its guarantee: lossy; 1 run could not be judged: doubtful; "
         "only simulated machines ran (`acked doctor` says what real processes need)"
     )
-    lossy = result.cells[0].example
+    lossy = result.test_cases[0].example
     assert lossy.headline.startswith(f"{lossy.lost} of {lossy.acknowledged} acknowledged writes were lost")
-    for place in (folder, folder / "cells" / "lossy"):
+    for place in (directory, directory / "test_cases" / "lossy"):
         failure = ET.parse(place / "junit.xml").find(".//testcase[@name='lossy']/failure")
         assert failure.get("message").startswith(lossy.headline)
         assert lossy.headline in (place / "summary.md").read_text()
 
 
-def test_a_check_that_did_not_apply_never_passes(folder, result):
-    (check,) = (each for each in result.cells[-1].example.checks if each.checker == "truncation")
+def test_a_check_that_did_not_apply_never_passes(directory, result):
+    (check,) = (each for each in result.test_cases[-1].example.checks if each.checker == "truncation")
     assert (check.verdict, check.applies) == (None, False)
-    assert "truncation: not judged: no node" in (folder / "cells/sync-none/junit.xml").read_text()
-    assert "| truncation | not judged |" in (folder / "cells/sync-none/summary.md").read_text()
+    assert "truncation: not applicable: no node" in (directory / "test_cases/sync-none/junit.xml").read_text()
+    assert "| truncation | not applicable |" in (directory / "test_cases/sync-none/summary.md").read_text()
 
 
-def test_real_outputs_match_the_published_schemas(folder, tmp_path):
-    run = folder / "cells" / "lossy"
+def test_real_outputs_match_the_published_schemas(directory, tmp_path):
+    run = directory / "test_cases" / "lossy"
     printed = json.loads(run.with_suffix(".stdout").read_text())
-    validate("verify", json.loads((folder / "batch.json").read_text()))
+    validate("verify", json.loads((directory / "batch.json").read_text()))
     validate("run", printed)
     validate("run", acked("run", "--bogus", cwd=tmp_path))
     for name, key, *args in (

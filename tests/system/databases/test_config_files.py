@@ -17,11 +17,11 @@ FILES = {
 }
 
 
-def verify(folder, system, text, *more, fault_scenario="all-lose-power", file="my.conf"):
-    (folder / file).write_text(text)
+def verify(directory, system, text, *more, fault_scenario="all-lose-power", file="my.conf"):
+    (directory / file).write_text(text)
     options = ("--system", system, "--config", file, "--scenario", fault_scenario, "--json", *more)
     argv = interpreter.command("-m", "harness", "verify", *options)
-    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    return subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ def verify(folder, system, text, *more, fault_scenario="all-lose-power", file="m
         pytest.param("postgresql", "fsync = off (my.conf:5)", marks=pytest.mark.long),
     ],
 )
-def test_verify_blames_the_setting_finds_a_remedy_and_touches_no_configured_path(tmp_path, system, setting):
+def test_verify_blames_the_setting_finds_a_fix_and_touches_no_configured_path(tmp_path, system, setting):
     named = tmp_path / "production"
     named.mkdir()
     named.chmod(0o777)
@@ -40,7 +40,7 @@ def test_verify_blames_the_setting_finds_a_remedy_and_touches_no_configured_path
     (explanation,) = json.loads(done.stdout)["configuration"]["explanations"]
     assert [cause["setting"] for cause in explanation["causes"]] == [setting]
     assert explanation["trial"].startswith("0 of ")
-    assert not list(named.iterdir()) and (tmp_path / "runs/latest/remedy.conf").is_file()
+    assert not list(named.iterdir()) and (tmp_path / "runs/latest/fix.conf").is_file()
     kept = b"".join(path.read_bytes() for path in (tmp_path / "runs").rglob("*") if path.is_file())
     assert b"made-up-word" not in kept and bytes(named) not in kept
 

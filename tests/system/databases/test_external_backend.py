@@ -33,21 +33,21 @@ def free_ports(count: int) -> list[int]:
         ]
 
 
-def run(folder: Path, url: str, mode: str, command: list[str], time_limit_s: float = 10) -> Any:
+def run(directory: Path, url: str, mode: str, command: list[str], time_limit_s: float = 10) -> Any:
     scenario = {
         "name": "service", "system": "managed", "backend": "external", "nodes": 1, "mode": mode,
         "settings": {"url_env": "SERVICE"}, "workload": {"rate": 50, "clients": 3}, "time_limit_s": time_limit_s,
         "faults": [{"failover-command": {"command": command}, "at_s": 1}],
     }  # fmt: skip
-    (folder / "s.yaml").write_text(json.dumps(scenario))
+    (directory / "s.yaml").write_text(json.dumps(scenario))
     acked = [sys.executable, "-m", "harness", "run", "s.yaml"]
-    subprocess.run(acked, cwd=folder, env=os.environ | {"SERVICE": url}, timeout=200, check=False)
-    assert not any(b"s3cret" in path.read_bytes() for path in folder.glob("runs/latest/*.*"))
-    return json.loads((folder / "runs/latest/results.json").read_text())
+    subprocess.run(acked, cwd=directory, env=os.environ | {"SERVICE": url}, timeout=200, check=False)
+    assert not any(b"s3cret" in path.read_bytes() for path in directory.glob("runs/latest/*.*"))
+    return json.loads((directory / "runs/latest/results.json").read_text())
 
 
 class Pair:
-    """A PostgreSQL primary in the folder `a`, and its standby in `b`."""
+    """A PostgreSQL primary in the directory `a`, and its standby in `b`."""
 
     def __init__(self, home: str) -> None:
         programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
@@ -132,7 +132,7 @@ def test_behind_one_address_uptime_distinguishes_a_new_server_from_a_restart(
     answers = iter(["vip:5432|monday|9000", f"vip:5432|tuesday|{uptime_s}", "vip:5432|friday|0"])
     monkeypatch.setenv("URL", "postgresql://vip/db")
     monkeypatch.setattr(system, "_ask", lambda _: asyncio.sleep(0, next(answers)))
-    asyncio.run(set_up(system, ExternalCluster(ClusterConfig(names=("n1",), folder=Path()))))
+    asyncio.run(set_up(system, ExternalCluster(ClusterConfig(names=("n1",), directory=Path()))))
     first, second, restarted = (asyncio.run(system.identity("n1")) for _ in range(3))
     assert (second != first, restarted) == (other, second)
 
@@ -140,7 +140,7 @@ def test_behind_one_address_uptime_distinguishes_a_new_server_from_a_restart(
 def test_a_failover_command_that_changes_nothing_is_inconclusive(pair: Pair, tmp_path: Path) -> None:
     result = run(tmp_path, pair.url, "sync", ["true"], time_limit_s=3)
     assert (result["verdict"], result["failovers"]) == ("inconclusive", 0)
-    assert "the command exited with 0" in result["episodes"][0]["injected"][0]["what"]
+    assert "the command exited with 0" in result["injections"][0]["injected"][0]["what"]
     check = [sys.executable, "-m", "harness", "check", "runs/latest"]
     assert b"--trust" in subprocess.run(check, cwd=tmp_path, capture_output=True, check=False).stderr
 
@@ -195,7 +195,7 @@ def test_a_malformed_url_is_refused_without_its_password(
     text = "{name: s, system: managed, backend: external, nodes: 1, mode: sync, settings: {url_env: URL}}"
     _, system, _ = scenario_file.build(text, "s.yaml", ())
     with pytest.raises(UsageError) as caught:
-        asyncio.run(set_up(system, ExternalCluster(ClusterConfig(names=("n1",), folder=tmp_path))))
+        asyncio.run(set_up(system, ExternalCluster(ClusterConfig(names=("n1",), directory=tmp_path))))
     assert "s3cret" not in "".join(traceback.format_exception(caught.value))
 
 
@@ -203,10 +203,10 @@ def test_a_failed_command_that_prints_the_url_does_not_record_the_password(
     pair: Pair, tmp_path: Path
 ) -> None:
     result = run(tmp_path, pair.url, "sync", ["sh", "-xc", 'false "$SERVICE"'], time_limit_s=3)
-    assert "postgres:***@" in result["episodes"][0]["injected"][0]["what"]
+    assert "postgres:***@" in result["injections"][0]["injected"][0]["what"]
 
 
-def test_a_foreign_run_folder_starts_no_server_without_the_trust_option(tmp_path: Path) -> None:
+def test_a_foreign_run_directory_starts_no_server_without_the_trust_option(tmp_path: Path) -> None:
     settings = {"parameters": {"archive_mode": "on", "archive_command": "touch owned"}}
     scenario = {"name": "s", "system": "postgresql", "mode": "async", "settings": settings}
     (tmp_path / "scenario.json").write_text(json.dumps(scenario))

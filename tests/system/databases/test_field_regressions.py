@@ -35,7 +35,7 @@ def test_a_once_misjudged_scenario_gets_the_right_verdict(
         "run",
         str(scenario),
         "--json",
-        "--folder",
+        "--directory",
         str(tmp_path / "run"),
     ]
     result = json.loads(subprocess.run(command, capture_output=True, timeout=600, check=False).stdout)
@@ -44,7 +44,7 @@ def test_a_once_misjudged_scenario_gets_the_right_verdict(
     if case == "isolated-standby-promoted":
         assert result["permitted"] > 0
         recording = Recording(tmp_path / "run")
-        (promotion,) = (each for each in recording.episodes if each.fault == "promote")
+        (promotion,) = (each for each in recording.injections if each.fault == "promote")
         read = next(
             each for each in recording.history if each.process < 0 and each.call_ns >= promotion.injected_ns
         )

@@ -1,4 +1,4 @@
-"""Each remedy as an operator applies it: plain servers with data, the printed steps, and then a restart."""
+"""Each fix as an operator applies it: plain servers with data, the printed steps, and then a restart."""
 
 import pytest
 
@@ -37,7 +37,7 @@ rpl_semi_sync_{0}_timeout = 1000
 rpl_semi_sync_{0}_wait_no_{1} = OFF
 rpl_semi_sync_{0}_wait_point = AFTER_COMMIT
 """
-PLUG_INS = "plugin_load = semisync_{0}.so;semisync_{1}.so\n"
+PLUGINS = "plugin_load = semisync_{0}.so;semisync_{1}.so\n"
 CARELESS_POSTGRESQL = {
     **dict.fromkeys(("fsync", "synchronous_commit", "full_page_writes"), "off"),
     **dict.fromkeys(
@@ -46,26 +46,26 @@ CARELESS_POSTGRESQL = {
 }
 
 
-def find_remedy(kind, *files):
+def find_fix(kind, *files):
     fields = {"name": "x", "system": kind.__name__.lower(), "nodes": 2, "config": list(map(str, files))}
     cluster = scenario_file.parse(fields, "x.yaml")
-    remedy = explanation.merge(risk for risk, _ in explanation.find_risks(cluster))
-    return remedy, explanation.snippet(cluster, remedy, "remedy", ()).text
+    fix = explanation.merge(risk for risk, _ in explanation.find_risks(cluster))
+    return fix, explanation.snippet(cluster, fix, "fix", ()).text
 
 
-def apply_remedy(folder, text, primary, replica):
+def apply_fix(directory, text, primary, replica):
     """Mend all risks of a file, and return the printed text. Data, replication and the new values must last."""
-    file = folder / primary.file.name
+    file = directory / primary.file.name
     file.write_text(text)
-    remedy, printed = find_remedy(type(primary), file)
+    fix, printed = find_fix(type(primary), file)
     assert_replicates(primary, replica, 0)
     follow(printed, primary, replica)
     assert_replicates(primary, replica, 10)
-    assert_in_force(remedy, primary, replica, but="relay_log_recovery")
+    assert_in_force(fix, primary, replica, but="relay_log_recovery")
     for act in (replica.stop, primary.stop, primary.start, replica.start):
         act()
     assert_replicates(primary, replica, 20)
-    assert_in_force(remedy, primary, replica)
+    assert_in_force(fix, primary, replica)
     return printed
 
 
@@ -75,8 +75,8 @@ def assert_replicates(primary, replica, written):
     replica.wait(lambda: replica.count() == written + 10, "all rows")
 
 
-def assert_in_force(remedy, primary, replica, but=""):
-    for path, value in remedy.items():
+def assert_in_force(fix, primary, replica, but=""):
+    for path, value in fix.items():
         table, _, name = path.partition(".")
         # MariaDB does not show debug_no_sync, and each side of semi-sync is on only in its role.
         if name == "wsrep_provider_options":
@@ -100,7 +100,7 @@ def assert_in_force(remedy, primary, replica, but=""):
 @pytest.mark.needs("redis-server")
 def test_redis_keeps_its_keys(tmp_path, text):
     with pair(Redis, text) as servers:
-        apply_remedy(tmp_path, text, *servers)
+        apply_fix(tmp_path, text, *servers)
         assert [server.shows("appendfsync") for server in servers] == ["always"] * 2
 
 
@@ -114,12 +114,12 @@ def test_redis_keeps_its_keys(tmp_path, text):
             marks=ON_MYSQL,
         ),
         pytest.param(
-            MySQL, "source", MYSQL + (PLUG_INS + SEMI_SYNC).format("source", "replica"), marks=ON_MYSQL
+            MySQL, "source", MYSQL + (PLUGINS + SEMI_SYNC).format("source", "replica"), marks=ON_MYSQL
         ),
         pytest.param(
             MySQL,
             "master",
-            MYSQL + (PLUG_INS + SEMI_SYNC).format("master", "slave"),
+            MYSQL + (PLUGINS + SEMI_SYNC).format("master", "slave"),
             marks=[*ON_MYSQL, pytest.mark.long],
         ),
         pytest.param(MariaDB, "master", f"{MARIADB}{CARELESS_BINLOG}debug_no_sync", marks=ON_MARIADB),
@@ -132,9 +132,9 @@ def test_a_replica_confirms_and_applies_before_and_after_a_failover(tmp_path, ki
     with pair(kind, text) as (old, new):
         if kind is MySQL:
             new.ask("SET PERSIST sync_relay_log = 500")
-        printed = apply_remedy(tmp_path, text, old, new)
+        printed = apply_fix(tmp_path, text, old, new)
         assert int(old.ask(confirmed)) >= 10
-        assert not find_remedy(kind, new.file, old.file)[0]
+        assert not find_fix(kind, new.file, old.file)[0]
         old.stop()
         new.ask("STOP REPLICA", "RESET REPLICA ALL")
         for sentence, typed in steps(printed):
@@ -160,7 +160,7 @@ def test_postgresql_waits_for_its_standby_despite_alter_system(tmp_path, values)
     text = "\n".join(f"{name} = {value}" for name, value in values.items())
     with pair(PostgreSQL, text) as (primary, standby):
         standby.ask("ALTER SYSTEM SET synchronous_commit = remote_write")
-        apply_remedy(tmp_path, text, primary, standby)
+        apply_fix(tmp_path, text, primary, standby)
         assert primary.ask("SELECT sync_state FROM pg_stat_replication") in ("sync", "quorum")
 
 
@@ -173,7 +173,7 @@ def test_patroni_becomes_strict_despite_the_lines_of_a_node(tmp_path, synchronou
     dynamic = {"loop_wait": 1, "synchronous_mode": synchronous}
     text = str({"bootstrap": {"dcs": dynamic}, "postgresql": {"parameters": own}})
     with pair(Patroni, text) as (primary, standby):
-        apply_remedy(tmp_path, text, primary, standby)
+        apply_fix(tmp_path, text, primary, standby)
         shown = primary.run("patronictl", "-c", primary.file, "show-config")
         assert ("check_timeline: true" in shown) is not synchronous
         # Patroni replaces a lost standby's name only if it has recorded that name in the DCS.
@@ -194,6 +194,6 @@ innodb_flush_log_at_trx_commit = 0
 innodb_doublewrite = OFF
 """
     with pair(Galera, text) as servers:
-        apply_remedy(tmp_path, text, *servers)
+        apply_fix(tmp_path, text, *servers)
         assert [server.shows("innodb_flush_log_at_trx_commit") for server in servers] == ["1"] * 2
-        assert not find_remedy(Galera, servers[0].file)[0]
+        assert not find_fix(Galera, servers[0].file)[0]

@@ -13,18 +13,18 @@ from tests.support.effort import sample
 pytestmark = pytest.mark.needs("power cuts", "FUSE")
 
 
-def acked(folder: Path, *arguments: str) -> dict[str, Any]:
+def acked(directory: Path, *arguments: str) -> dict[str, Any]:
     argv = [sys.executable, "-m", "harness", *arguments, "--json"]
     result: dict[str, Any] = json.loads(
-        subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, check=False).stdout
+        subprocess.run(argv, cwd=directory, stdout=subprocess.PIPE, check=False).stdout
     )
     return result
 
 
-def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
+def make_test_case(directory: Path, mode: str, failure: str, **settings: object) -> dict[str, Any]:
     changes = (f"--set=settings.{name}={value}" for name, value in settings.items())
     options = f"--mode={mode}", f"--scenario={failure}", "--no-shrink"
-    (found,) = acked(folder, "verify", "--system=mirror", *options, *changes)["cells"]
+    (found,) = acked(directory, "verify", "--system=mirror", *options, *changes)["test_cases"]
     return dict(found["example"])
 
 
@@ -44,6 +44,6 @@ def cell(folder: Path, mode: str, failure: str, **settings: object) -> dict[str,
 def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
     tmp_path: Path, mode: str, failure: str, application: str, loses: bool
 ) -> None:
-    run = cell(tmp_path, mode, failure, application=application)
+    run = make_test_case(tmp_path, mode, failure, application=application)
     assert (run["verdict"], run["lost"] > 0) == ("passed", loses), run
     assert "integrity" in {check["checker"] for check in run["checks"]}

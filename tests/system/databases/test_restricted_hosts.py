@@ -11,12 +11,12 @@ pytestmark = pytest.mark.needs("power cuts", "user namespaces")
 
 
 def acked(
-    host: str, folder: Path, *args: str, program: str = "-m harness"
+    host: str, directory: Path, *args: str, program: str = "-m harness"
 ) -> subprocess.CompletedProcess[str]:
     """Call Acked in a private mount namespace, after the shell commands `host`. They may change `python`."""
     script = f'python={shlex.quote(sys.executable)}\n{host}\nexec "$@" "$python" {program} {shlex.join(args)}'
     argv = ["unshare", "--mount", "sh", "-ec", script]
-    return subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=180, check=False)
+    return subprocess.run(argv, cwd=directory, capture_output=True, text=True, timeout=180, check=False)
 
 
 @pytest.mark.needs("redis-server")
@@ -34,7 +34,7 @@ def test_a_server_that_apparmor_confines_is_refused_and_its_copy_runs(tmp_path: 
 
 @pytest.mark.needs("PostgreSQL")
 @pytest.mark.parametrize(
-    ("host", "fields", "remedy"),
+    ("host", "fields", "fix"),
     [
         ("ulimit -n 256", "system: reference, workload: {clients: 400}", "raise it (ulimit -n)"),
         (
@@ -43,12 +43,10 @@ def test_a_server_that_apparmor_confines_is_refused_and_its_copy_runs(tmp_path: 
             "the user postgres must be able to reach and run it",
         ),
     ],
-    ids=["more clients than open files", "a build in a private folder"],
+    ids=["more clients than open files", "a build in a private directory"],
 )
-def test_a_run_that_cannot_work_here_names_the_remedy(
-    host: str, fields: str, remedy: str, tmp_path: Path
-) -> None:
+def test_a_run_that_cannot_work_here_names_the_fix(host: str, fields: str, fix: str, tmp_path: Path) -> None:
     (tmp_path / "s.yaml").write_text(f"{{name: s, mode: async, nodes: 1, time_limit_s: 1, {fields}}}")
     done = acked(host, tmp_path, "run", "s.yaml")
     assert done.returncode == 3, done
-    assert remedy in done.stdout
+    assert fix in done.stdout

@@ -23,7 +23,9 @@ def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats
 ) -> None:
     command = [*TRACK_RECORD, *size(SAMPLE, ["--short"]), "--jobs=1", "--json", f"--resume={tmp_path}/batch"]
     printed = [subprocess.check_output(command, cwd=ROOT) for _ in range(2)]
-    first, resumed = ({cell["name"]: cell for cell in json.loads(each)["cells"]} for each in printed)
+    first, resumed = (
+        {test_case["name"]: test_case for test_case in json.loads(each)["test_cases"]} for each in printed
+    )
     assert {int(name[:2]) for name in first} >= size({2, 7, 10, 20}, {1, 2, 7, 10, 13, 14, 20})
     assert resumed == first
     (tmp_path / "page.md").touch()
@@ -38,11 +40,11 @@ def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_mi
         Path(releases).chmod(0o755)
         monkeypatch.setenv("ACKED_RELEASES", releases)
         known_issue = [*TRACK_RECORD, "--install", "10c-*", "--json", f"--results={tmp_path}/runs"]
-        (cell,) = json.loads(subprocess.check_output(known_issue, cwd=ROOT))["cells"]
-        (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plug_in = a\ndatdir = /made-up")
+        (test_case,) = json.loads(subprocess.check_output(known_issue, cwd=ROOT))["test_cases"]
+        (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plugin = a\ndatdir = /made-up")
         verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (cell["example"]["verdict"], cell["row"]["version"]) == ("failed", "8.4.2")
+    assert (test_case["example"]["verdict"], test_case["row"]["version"]) == ("failed", "8.4.2")
     assert refused.stderr.startswith(
         "acked: my.cnf:3: the server refuses that: unknown variable 'datdir'. Acked ran mysql 8.4.2."
     )

@@ -50,7 +50,7 @@ async def joined(system, node, role, elements):
     await until(condition, f"{node} as {role} with {elements}", deadline_s=120)
 
 
-async def failover_waits_for_the_holder_and_fences_a_paused_primary(cluster, deaths):
+async def failover_waits_for_the_holder_and_fences_a_paused_primary(cluster, unexpected_exits):
     n1, n2, n3 = cluster.machines.values()
     async with running(PostgresSystem, cluster, failover="automatic") as system:
         await n2.kill()
@@ -71,7 +71,7 @@ async def failover_waits_for_the_holder_and_fences_a_paused_primary(cluster, dea
 
         await n1.resume()
         await joined(system, "n1", Role.REPLICA, [1, 2])
-        assert not deaths
+        assert not unexpected_exits
 
 
 async def restore_clone_and_promote(system, cluster):
@@ -133,7 +133,7 @@ async def postgresql_operator(cluster):
                 await system.cancel_waits("n2")
         assert waiting.result().degraded
 
-        # The harness's time-out must not cancel the wait, which would make the commit visible.
+        # The harness's timeout must not cancel the wait, which would make the commit visible.
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(call(system, "append", "key", 6), 2)
         assert (await call(system, "get", "key")).value == [1, 3, 5]
@@ -148,7 +148,7 @@ async def mariadb_operator(cluster):
         await restore_clone_and_promote(system, cluster)
 
 
-async def galera_answers_without_a_quorum(cluster, deaths):
+async def galera_answers_without_a_quorum(cluster, unexpected_exits):
     async with running(
         GaleraSystem, cluster, Mode.SEMI_SYNC_MEMORY, parameters={"wsrep_sync_wait": 15}
     ) as system:

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from harness.api import Mode, UsageError, Verdict
 from harness.batch import attempts
 from harness.batch.records import Batch, BatchRecord
-from harness.batch.simulation import unjudged
-from harness.history.record.batch_result import CellState
+from harness.batch.simulation import unchecked_result
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.summary import CheckLine, summarise
 from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
@@ -39,7 +39,7 @@ def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batc
     for verdict, lost in results:
         planned = suite.next(60, ())
         checks = (CheckLine(checker="durability", verdict=verdict, summary=""),)
-        summary = summarise(unjudged(planned.scenario), folder=None)
+        summary = summarise(unchecked_result(planned.scenario), directory=None)
         summary = replace(summary, verdict=verdict, lost=lost, checks=checks, version="1|<b>", **fields)
         runs.append(suite.take(planned, attempts.entry_of(planned, summary, Path("absent"), 10)))
     record = BatchRecord(harness="test", started=now, updated=now, budget_s=None, finished=True)
@@ -79,13 +79,13 @@ def test_a_calibration_passes_only_if_the_runs_agree_with_the_documented_outcome
 def test_a_skipped_run_agrees_with_nothing() -> None:
     suite = suite_of(verdict=INCONCLUSIVE)
     result = suite.conclude(answer_requests(suite, [(INCONCLUSIVE, None)], skipped="no server"))
-    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.SKIPPED)
+    assert (result.verdict, result.test_cases[0].state) == (INCONCLUSIVE, TestCaseState.SKIPPED)
 
 
 def test_a_case_with_an_unfinished_repetition_does_not_pass() -> None:
     suite = suite_of(2, **SAFE)
     result = suite.conclude(answer_requests(suite, [(PASSED, 0)]))
-    assert (result.verdict, result.cells[0].state) == (INCONCLUSIVE, CellState.NOT_RUN)
+    assert (result.verdict, result.test_cases[0].state) == (INCONCLUSIVE, TestCaseState.NOT_RUN)
 
 
 def test_a_resumed_calibration_counts_recorded_runs_that_it_did_not_request_again() -> None:

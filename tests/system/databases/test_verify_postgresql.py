@@ -13,9 +13,9 @@ from tests.support.effort import sample, size
 pytestmark = pytest.mark.needs("machines")
 
 
-def verify(folder: Path, *options: str) -> tuple[int, dict[str, Any]]:
+def verify(directory: Path, *options: str) -> tuple[int, dict[str, Any]]:
     done = subprocess.run(
-        [sys.executable, "-m", "harness", "verify", "--json", "--results", str(folder), *options],
+        [sys.executable, "-m", "harness", "verify", "--json", "--results", str(directory), *options],
         capture_output=True,
         timeout=size(1200, 3600),
         check=False,
@@ -34,7 +34,7 @@ def test_postgresql_loses_writes_with_a_flush_pending_only_under_remote_write(
     status, result = verify(
         tmp_path, "--system=postgresql", "--scenario=flush-pending", *modes, f"--seed={seed}"
     )
-    remote_write, on = (cell["example"] for cell in result["cells"])
+    remote_write, on = (test_case["example"] for test_case in result["test_cases"])
     assert status == 0, result["headline"]
     assert remote_write["lost"] == remote_write["permitted"] > 0
     assert (on["lost"], on["failovers"]) == (0, 1)

@@ -49,10 +49,10 @@ def commands(block: str) -> list[tuple[str, int]]:
     ]
 
 
-def run(command: str, code: int, folder: Path) -> str:
+def run(command: str, code: int, directory: Path) -> str:
     done = subprocess.run(
         ["bash", "-c", command.removeprefix("sudo ").removeprefix(".venv/bin/")],
-        cwd=folder,
+        cwd=directory,
         env=os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
         capture_output=True,
         text=True,

@@ -20,6 +20,6 @@ def test_the_page_shows_the_file() -> None:
 
 @pytest.mark.needs("machines", "go", "etcd")
 def test_etcd_passes_through_its_client_in_go(tmp_path: Path) -> None:
-    folder = shutil.copytree(DOCS / "examples/etcd", tmp_path / "etcd")
+    directory = shutil.copytree(DOCS / "examples/etcd", tmp_path / "etcd")
     env = {"GOCACHE": str(tmp_path / "cache"), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    subprocess.run(["sh", "-ec", BLOCKS["sh"]], cwd=folder, env=os.environ | env, timeout=600, check=True)
+    subprocess.run(["sh", "-ec", BLOCKS["sh"]], cwd=directory, env=os.environ | env, timeout=600, check=True)

@@ -1,4 +1,4 @@
-"""The example of docs/how-to/run-the-mirror.md, as printed. Only its addresses, port, lease and folder change."""
+"""The example of docs/how-to/run-the-mirror.md, as printed. Only its addresses, port, lease and directory change."""
 
 import contextlib
 import re
@@ -20,18 +20,18 @@ PAGE = (Path(__file__).parents[3] / "docs/how-to/run-the-mirror.md").read_text()
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """Acked's folder. Unlike `tmp_path`, the application's user can enter it."""
+def directory() -> Iterator[Path]:
+    """Acked's directory. Unlike `tmp_path`, the application's user can enter it."""
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)
         Path(name, ".venv").symlink_to(sys.prefix)
         yield Path(name).resolve()
 
 
-def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(folder: Path) -> None:
+def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(directory: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    text = PAGE.replace("10.0.0.", "127.0.0.").replace("740", str(port)).replace("/srv", f"{folder}/1")
+    text = PAGE.replace("10.0.0.", "127.0.0.").replace("740", str(port)).replace("/srv", f"{directory}/1")
     text = text.replace("lease_ms = 800", "lease_ms = 2000")  # or a busy host deposes the primary
     counter, settings, protect, start, choose, restore = re.findall(
         r"```(?:python|toml|sh)\n(.*?)```", text, re.DOTALL
@@ -40,34 +40,36 @@ def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(folder: Path) ->
 
     def serve(machine: int) -> subprocess.Popen[bytes]:
         address = f"127.0.0.{machine}"
-        argv = start.replace(f"{folder}/1", f"{folder}/{machine}").replace("127.0.0.1", address).split()
-        with (folder / f"{machine}.out").open("wb") as out:
+        argv = start.replace(f"{directory}/1", f"{directory}/{machine}").replace("127.0.0.1", address).split()
+        with (directory / f"{machine}.out").open("wb") as out:
             process = stack.enter_context(
-                subprocess.Popen(["unshare", "--mount", *argv], stdout=out, cwd=folder)
+                subprocess.Popen(["unshare", "--mount", *argv], stdout=out, cwd=directory)
             )
         stack.callback(process.kill)
         wait_until(lambda: "Errno" not in says(status.replace("127.0.0.2", address)), "the machine answers")
         return process
 
     def saved(machine: int) -> list[int]:
-        return [int(each) for each in re.findall(r"saved (\d+)\n", (folder / f"{machine}.out").read_text())]
+        return [
+            int(each) for each in re.findall(r"saved (\d+)\n", (directory / f"{machine}.out").read_text())
+        ]
 
     def says(commands: str) -> str:
         done = subprocess.run(
-            ["sh", "-ec", commands], capture_output=True, text=True, check=False, cwd=folder
+            ["sh", "-ec", commands], capture_output=True, text=True, check=False, cwd=directory
         )
         return done.stdout + done.stderr
 
-    (folder / "1").mkdir()
-    (folder / "1/counter.py").write_text(counter)
-    (file := folder / "1/mirror.toml").write_text(settings)
+    (directory / "1").mkdir()
+    (directory / "1/counter.py").write_text(counter)
+    (file := directory / "1/mirror.toml").write_text(settings)
     assert says("chmod -R a+rX 1") == ""
     for reason, command in zip(
         ("other users have access", "not the example's"), protect.splitlines(), strict=True
     ):
         assert reason in says(status)
         assert says(command) == ""
-    for other in (folder / "2", folder / "3"):
+    for other in (directory / "2", directory / "3"):
         shutil.copytree(file.parent, other)
         (other / file.name).write_text(file.read_text().replace(str(file.parent), str(other)))
     with contextlib.ExitStack() as stack:
@@ -84,10 +86,10 @@ def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(folder: Path) ->
         for side in (first, second):
             side.kill()
             side.wait()
-        (folder / "1/mirror/files/count").write_text("backup\n")
-        (folder / "1/mirror/state").unlink()
+        (directory / "1/mirror/files/count").write_text("backup\n")
+        (directory / "1/mirror/state").unlink()
         serve(1)
         assert says(restore).startswith("127.0.0.1: primary")
         serve(2)
         wait_until(lambda: saved(1), "the first side counts")
-        assert (folder / "2/mirror/files/count").read_text().startswith("backup\n2\n")
+        assert (directory / "2/mirror/files/count").read_text().startswith("backup\n2\n")

@@ -31,10 +31,10 @@ def check_that_the_loss_is_shown(result: dict[str, Any]) -> None:
     assert result["verdict"] == "passed"
     assert result["lost"] == result["permitted"] > 0
     assert result["rpo"]["operations"] == result["lost"]
-    recorded = json.loads((Path(result["folder"]) / "results.json").read_text())
+    recorded = json.loads((Path(result["directory"]) / "results.json").read_text())
     (durability,) = [check for check in recorded["checks"] if check["checker"] == "durability"]
-    story = "\n".join(durability["findings"][0]["lines"])
-    assert "acknowledged" in story
+    explanation = "\n".join(durability["findings"][0]["lines"])
+    assert "acknowledged" in explanation
 
 
 @pytest.mark.long
@@ -78,5 +78,8 @@ def test_a_verification_without_a_failover_does_not_certify_it(tmp_path: Path) -
             [*verify, "--scenario", fault_scenario], capture_output=True, timeout=300, check=False
         )
         told = json.loads(done.stdout)
-        verdicts[fault_scenario] = told["verdict"], [cell["example"]["failovers"] for cell in told["cells"]]
+        verdicts[fault_scenario] = (
+            told["verdict"],
+            [test_case["example"]["failovers"] for test_case in told["test_cases"]],
+        )
     assert verdicts == {"none": ("inconclusive", [0]), "primary-isolated": ("failed", [1])}

@@ -1,4 +1,4 @@
-"""The wheel, installed into an environment of its own and used from another folder."""
+"""The wheel, installed into an environment of its own and used from another directory."""
 
 import shutil
 import subprocess
@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[3]
 PACKAGES = ("harness", "nodes", "checkers", "faults")
 DATA = (
     "harness/cli/new_system",
-    "nodes/systems/textbook",
+    "nodes/systems/examples",
     "nodes/systems/track_record",
     "harness/report/templates",
     "harness/scenario",
@@ -68,14 +68,14 @@ def test_the_wheel_is_pure_python(python: Path) -> None:
         assert [name for name in archive.namelist() if name.endswith((".c", ".so"))] == []
 
 
-def test_the_command_answers_from_any_folder(python: Path, tmp_path: Path) -> None:
+def test_the_command_answers_from_any_directory(python: Path, tmp_path: Path) -> None:
     acked = str(python.with_name("acked"))
     assert "verify" in run([acked, "--help"], cwd=tmp_path)
     assert run([acked, "--version"], cwd=tmp_path) == run([acked, "--version"], cwd=ROOT)
     run([acked, "run", "gone.yaml"], cwd=tmp_path, code=64)
 
 
-def test_a_case_runs_by_its_name_in_an_empty_folder(python: Path, tmp_path: Path) -> None:
+def test_a_case_runs_by_its_name_in_an_empty_directory(python: Path, tmp_path: Path) -> None:
     acked = str(python.with_name("acked"))
     assert "PASSED" in run([acked, "run", "01-async-restart", "--backend", "sim"], cwd=tmp_path)
     misspelt = run([acked, "run", "14a-redis-failovr", "--json"], cwd=tmp_path, code=64)
@@ -84,13 +84,13 @@ def test_a_case_runs_by_its_name_in_an_empty_folder(python: Path, tmp_path: Path
 
 def test_the_wheel_contains_all_data_files(python: Path, tmp_path: Path) -> None:
     site = Path(run([str(python), "-c", "import harness; print(harness.__path__[0])"], cwd=tmp_path).strip())
-    for folder in DATA:
+    for directory in DATA:
         wanted = {
             path.relative_to(ROOT)
-            for path in (ROOT / folder).rglob("*")
+            for path in (ROOT / directory).rglob("*")
             if path.is_file() and path.suffix != ".pyc"
         }
-        assert wanted, folder
+        assert wanted, directory
         assert {path for path in wanted if not (site.parent / path).is_file()} == set()
 
 
@@ -100,7 +100,7 @@ def test_the_installed_wheel_renders_a_report(python: Path, tmp_path: Path) -> N
     assert "INCONCLUSIVE" in (tmp_path / "report.html").read_text()
 
 
-def test_every_plug_in_can_be_loaded(python: Path, tmp_path: Path) -> None:
+def test_every_plugin_can_be_loaded(python: Path, tmp_path: Path) -> None:
     code = (
         "from harness import plugins\n"
         "for group in plugins.GROUPS:\n"

@@ -17,7 +17,7 @@ async def found(local: LocalCluster) -> None:
     """Names stand first for an address that is silent; a cut is whole all the same, and nothing else is cut."""
     lab = await Lab.build(local)
     cluster = SshCluster(
-        ClusterConfig(names=tuple(local.machines), folder=lab.folder / "run"), lab.hosts(by_name=True)
+        ClusterConfig(names=tuple(local.machines), directory=lab.directory / "run"), lab.hosts(by_name=True)
     )
     try:
         await cluster.up()
@@ -41,10 +41,10 @@ def test_hosts_whose_names_resolve_to_several_addresses_are_reached(tmp_path: Pa
 async def jump(local: LocalCluster) -> None:
     """The first host on the way has a name that stands first for a silent address, too."""
     lab = await Lab.build(local)
-    config = lab.folder / "ssh_config"
+    config = lab.directory / "ssh_config"
     config.write_text(f"Host *\n  IdentityFile {lab.key}\nHost n1.*\n  ProxyJump root@{name_of('n2')}\n")
     hosts = lab.hosts(by_name=True, ssh_config=str(config))
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), hosts)
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), hosts)
     try:
         await cluster.up()
         assert (await cluster.machines["n1"].run(["echo", "here"])).stdout == b"here\n"

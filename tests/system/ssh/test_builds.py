@@ -17,22 +17,22 @@ pytestmark = pytest.mark.needs("SSH hosts")
 async def copy_runs(local):
     os.umask(0o027)
     lab = await Lab.build(local)
-    folder = lab.folder / "my build"
+    directory = lab.directory / "my build"
     for name in ("bin", "conda-meta"):
-        (folder / name).mkdir(parents=True)
-    # As conda leaves them: a text and a program that contain the path of their folder.
-    (folder / "bin/show").write_text(f"#!/bin/sh\ncat '{folder}/data'\n")
-    (folder / "bin/show").chmod(0o750)
-    (folder / "data").write_bytes(bytes(folder / "share").ljust(300, b"\0") + b"end")
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
+        (directory / name).mkdir(parents=True)
+    # As conda leaves them: a text and a program that contain the path of their directory.
+    (directory / "bin/show").write_text(f"#!/bin/sh\ncat '{directory}/data'\n")
+    (directory / "bin/show").chmod(0o750)
+    (directory / "data").write_bytes(bytes(directory / "share").ljust(300, b"\0") + b"end")
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts())
     await cluster.up()
     try:
-        host, build = cluster.machines["n1"], Build("mine", {"build": str(folder)})
+        host, build = cluster.machines["n1"], Build("mine", {"build": str(directory)})
         program = await build.program(host, "show")
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
         done = await host.run(["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", program])
         assert done.stdout == f"{host.software}/mine/share".encode().ljust(300, b"\0") + b"end", done.stderr
-        assert (await build.origin("n1")).source == f"the build in {folder}"
+        assert (await build.origin("n1")).source == f"the build in {directory}"
     finally:
         await cluster.down()
     assert not await lab.left_behind("n1")

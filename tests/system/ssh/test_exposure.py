@@ -45,7 +45,9 @@ async def strangers(local: LocalCluster) -> None:
     addresses = ("10.77.0.1", "fd77::1")
     await host.start("another", ["python3", "-c", SERVE, "8001"], on_line=lines)
     await lines.wait_for(b"serves")
-    config = ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run", ports={"used": 8000, "free": 8003})
+    config = ClusterConfig(
+        names=("n1", "n2"), directory=lab.directory / "run", ports={"used": 8000, "free": 8003}
+    )
     cluster = SshCluster(config, lab.hosts())
     try:
         await cluster.up()
@@ -113,7 +115,7 @@ asyncio.run(main())
 
 async def writes(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "scenario.yaml").write_text(SCENARIO)
+    (lab.directory / "scenario.yaml").write_text(SCENARIO)
     lines = Lines()
     *hosts, stranger = local.machines.values()
     code = {"PYTHONPATH": str(Path(__file__).parents[3])}
@@ -121,7 +123,7 @@ async def writes(local: LocalCluster) -> None:
     await stranger.start("stranger", argv, env=code, on_line=lines)
     await lines.wait_for(b"tries")
     done = await lab.acked(
-        *("run", "scenario.yaml", "--nodes-file", str(lab.nodes_file()), "--folder", "run", "--json")
+        *("run", "scenario.yaml", "--nodes-file", str(lab.nodes_file()), "--directory", "run", "--json")
     )
     assert lines.seen == [b"tries"], "a stranger has written"
     assert done.code == 0, done
@@ -137,7 +139,7 @@ def test_a_stranger_can_not_write_to_the_store(tmp_path: Path, ip: int) -> None:
 
 async def as_an_ordinary_user(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts(user=USER))
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts(user=USER))
     try:
         await cluster.up()
         assert cluster.exposed.startswith("n1: an ordinary user can't change the firewall")

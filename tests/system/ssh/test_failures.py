@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.api.backend import Hosts
-from harness.api.machine import CLIENTS, MACHINE, ClusterConfig, Death
+from harness.api.machine import CLIENTS, MACHINE, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
 from nodes.agent.injectors import netem
 from nodes.agent.linux.programs import find
@@ -31,7 +31,7 @@ COUNT = "i=0; while true; do i=$((i+1)); echo $i; sleep 0.01; done"
 async def up(lab: Lab, hosts: Hosts, **config: Any) -> AsyncIterator[SshCluster]:
     """Have the hosts up as a cluster, and nothing left on them in the end."""
     names = tuple(lab.cluster.machines)
-    cluster = SshCluster(ClusterConfig(names=names, folder=lab.folder / "run", **config), hosts)
+    cluster = SshCluster(ClusterConfig(names=names, directory=lab.directory / "run", **config), hosts)
     try:
         await cluster.up()
         yield cluster
@@ -53,13 +53,13 @@ async def complaint(lab: Lab, hosts: Hosts) -> str:
 
 async def host_keys(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    old = await lab.run("n2", ["ssh-keygen", "-lf", str(lab.folder / "n2/host_key.pub")])
+    old = await lab.run("n2", ["ssh-keygen", "-lf", str(lab.directory / "n2/host_key.pub")])
     await lab.new_host_key("n2")
-    new = await lab.run("n2", ["ssh-keygen", "-lf", str(lab.folder / "n2/host_key.pub")])
+    new = await lab.run("n2", ["ssh-keygen", "-lf", str(lab.directory / "n2/host_key.pub")])
     said = await complaint(lab, lab.hosts(accept_new=True))
     for part in ("n2 (root@10.77.0.2)", str(lab.known_hosts), old.split()[1], new.split()[1]):
         assert part in said, said
-    unknown = lab.folder / "nobody_known"
+    unknown = lab.directory / "nobody_known"
     said = await complaint(lab, lab.hosts(known_hosts=str(unknown)))
     assert "is not known: ssh-ed25519 SHA256:" in said
     assert "--accept-new-host-keys" in said
@@ -75,7 +75,7 @@ def test_a_changed_host_key_is_refused_and_a_new_one_accepted_only_on_request(tm
 
 async def refused(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "authorized").write_text("")
+    (lab.directory / "authorized").write_text("")
     said = await complaint(lab, lab.hosts())
     assert said.startswith(
         "n1 (root@10.77.0.1): root is refused at 10.77.0.1:22: none of the keys was accepted"
@@ -177,9 +177,12 @@ def test_processes_and_their_output_survive_a_cut_connection(tmp_path: Path) -> 
 async def vanished(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     channel.GONE_S, channel.QUIET_S = 2.0, 1.0
-    deaths: list[Death] = []
+    unexpected_exits: list[UnexpectedExit] = []
     cluster = SshCluster(
-        ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run", on_death=deaths.append), lab.hosts()
+        ClusterConfig(
+            names=("n1", "n2"), directory=lab.directory / "run", on_unexpected_exit=unexpected_exits.append
+        ),
+        lab.hosts(),
     )
     await cluster.up()
     n1 = cluster.machines["n1"]
@@ -193,7 +196,9 @@ async def vanished(local: LocalCluster) -> None:
     said = await cluster.lost()
     assert said.startswith("n1 is gone: out of reach for 2 s (")
     assert said.endswith("; the last output of store: my last words")
-    assert [(death.node, death.process) for death in deaths] == [("n1", MACHINE)]
+    assert [(unexpected_exit.node, unexpected_exit.process) for unexpected_exit in unexpected_exits] == [
+        ("n1", MACHINE)
+    ]
     assert process.returncode == -signal.SIGKILL
     for asked in (n1.alive(), n1.run(["true"]), cluster.cut("x", [("n2", "n1")])):
         try:
@@ -216,7 +221,7 @@ def test_a_machine_that_vanishes_is_reported_lost_with_its_last_output(tmp_path:
 async def heal(local: LocalCluster, *, full: bool = False, guarded: bool = True) -> None:
     lab = await Lab.build(local)
     cluster = SshCluster(
-        ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run"), lab.hosts(patience_s=1.0)
+        ClusterConfig(names=("n1", "n2"), directory=lab.directory / "run"), lab.hosts(patience_s=1.0)
     )
     await cluster.up()
     n1 = cluster.machines["n1"]
@@ -271,7 +276,7 @@ def test_a_killed_agent_takes_its_processes_along(tmp_path: Path) -> None:
 
 async def cleaned(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts())
     await cluster.up()
     await cluster.machines["n1"].start("store", ["sleep", "60"])
     clean = ("cluster", "clean", "--nodes-file", str(lab.nodes_file()))
@@ -380,7 +385,7 @@ def test_a_full_disk_is_reported(tmp_path: Path) -> None:
 async def occupied(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     async with up(lab, lab.hosts()):
-        other = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "other"), lab.hosts())
+        other = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "other"), lab.hosts())
         try:
             await other.up()
         except NodeError as error:
@@ -389,7 +394,7 @@ async def occupied(local: LocalCluster) -> None:
             await other.down()
         assert (await lab.left_behind("n1")).count(" attach /") == 1, "only that of the run that was first"
     await lab.run("n1", ["sh", "-c", "mkdir /var/lib/acked; echo mine > /var/lib/acked/thesis"])
-    other = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "other"), lab.hosts())
+    other = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "other"), lab.hosts())
     try:
         await other.up()
     except NodeError as error:
@@ -404,13 +409,15 @@ def test_a_host_that_another_run_or_foreign_files_occupy_is_left_alone(tmp_path:
 
 async def slow(local: LocalCluster) -> None:
     lab = await Lab.build(local, sshd="LogLevel VERBOSE")
-    config = lab.folder / "ssh_config"
+    config = lab.directory / "ssh_config"
     relay = "import os,socket,sys,threading\ns=socket.create_connection(sys.argv[1:3])\n" + (
         "threading.Thread(target=lambda:[os.write(1,d) for d in iter(lambda:s.recv(65536),b'')],daemon=True)"
         ".start()\n[s.sendall(d) for d in iter(lambda:os.read(0,65536),b'')]\n"
     )
-    (lab.folder / "relay.py").write_text(relay)
-    config.write_text(f"Host *\n  ProxyCommand sh -c 'sleep 3; exec python3 {lab.folder}/relay.py %h %p'\n")
+    (lab.directory / "relay.py").write_text(relay)
+    config.write_text(
+        f"Host *\n  ProxyCommand sh -c 'sleep 3; exec python3 {lab.directory}/relay.py %h %p'\n"
+    )
     async with up(lab, lab.hosts(ssh_config=str(config))) as cluster:
         for _ in range(3):
             await cluster.cut("some", [("n1", "n2")])

@@ -27,7 +27,7 @@ _TRAFFIC = "tc qdisc show; tc filter show dev eth0 ingress; tc filter show dev e
 
 async def up(lab: Lab) -> SshCluster:
     names = tuple(lab.cluster.machines)
-    cluster = SshCluster(ClusterConfig(names=names, folder=lab.folder / "run"), lab.hosts())
+    cluster = SshCluster(ClusterConfig(names=names, directory=lab.directory / "run"), lab.hosts())
     await cluster.up()
     return cluster
 
@@ -130,7 +130,7 @@ async def two_cards(local: LocalCluster) -> None:
     await feed("", "ip", *known, BRIDGE)
     first, *others = lab.hosts().hosts
     hosts = replace(lab.hosts(), hosts=(replace(first, address=second), *others))
-    cluster = SshCluster(ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run"), hosts)
+    cluster = SshCluster(ClusterConfig(names=("n1", "n2"), directory=lab.directory / "run"), hosts)
     try:
         await cluster.up()
         assert cluster.machines["n1"].address == second
@@ -193,11 +193,11 @@ def test_a_card_that_somebody_else_filters_is_left_alone(tmp_path: Path) -> None
 
 async def clocks(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "jump.yaml").write_text(
+    (lab.directory / "jump.yaml").write_text(
         "name: jump\nmode: sync\ntime_limit_s: 1\nfaults: [{clock-jump: {}, at_s: 0.2, for_s: 0.2}]\n"
     )
     begun = time.time() - time.monotonic()
-    done = await lab.acked("run", "jump.yaml", "--nodes-file", str(lab.nodes_file()), "--folder", "run")
+    done = await lab.acked("run", "jump.yaml", "--nodes-file", str(lab.nodes_file()), "--directory", "run")
     assert done.code == 2, done
     wanted = (
         "clock-jump needs machines with clocks of their own, but n1: it runs in namespaces, as a container"

@@ -54,13 +54,22 @@ main()
 """The harness with hosts that heal themselves sooner than a user may ask for."""
 
 
-def begin(folder: Path, name: str, *options: str) -> subprocess.Popen[bytes]:
+def begin(directory: Path, name: str, *options: str) -> subprocess.Popen[bytes]:
     """Start a run, as a user does."""
-    (folder / "killed.yaml").write_text(SCENARIO)
-    with (folder / f"{name}.log").open("wb") as log:
+    (directory / "killed.yaml").write_text(SCENARIO)
+    with (directory / f"{name}.log").open("wb") as log:
         return subprocess.Popen(
-            [sys.executable, "-c", IMPATIENT, "run", "killed.yaml", "--folder", str(folder / name), *options],
-            cwd=folder,
+            [
+                sys.executable,
+                "-c",
+                IMPATIENT,
+                "run",
+                "killed.yaml",
+                "--directory",
+                str(directory / name),
+                *options,
+            ],
+            cwd=directory,
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -82,9 +91,9 @@ def processes(mark: str, *, seeing: bool = False) -> list[int]:
     return sorted(found)
 
 
-def kill_one(run: subprocess.Popen[bytes], folder: Path, draw: random.Random) -> None:
+def kill_one(run: subprocess.Popen[bytes], directory: Path, draw: random.Random) -> None:
     """Kill one of the harness's own processes."""
-    if harness := processes(f"--folder\0{folder}\0"):
+    if harness := processes(f"--directory\0{directory}\0"):
         with suppress(ProcessLookupError):  # the run is over
             os.kill(draw.choice(harness), signal.SIGKILL)
     run.wait(timeout=HEALED_S)
@@ -95,16 +104,16 @@ def test_nothing_is_left_on_this_host_by_local_machines(tmp_path: Path) -> None:
     assert begin(tmp_path, "whole").wait(timeout=240) in (0, 2), (tmp_path / "whole.log").read_text()
     whole_s = time.monotonic() - begun
     for number in range(KILLS):
-        draw, folder = random.Random(f"{SEED} {number}"), tmp_path / f"run{number}"
-        run = begin(tmp_path, folder.name)
+        draw, directory = random.Random(f"{SEED} {number}"), tmp_path / f"run{number}"
+        run = begin(tmp_path, directory.name)
         time.sleep(draw.uniform(0, whole_s))
-        kill_one(run, folder, draw)
+        kill_one(run, directory, draw)
 
-        async def nothing(folder: Path = folder) -> bool:
-            return not processes(str(folder), seeing=True) and str(folder) not in loop_devices()
+        async def nothing(directory: Path = directory) -> bool:
+            return not processes(str(directory), seeing=True) and str(directory) not in loop_devices()
 
         asyncio.run(until(nothing, f"nothing is left of run {number}, seed {SEED}", deadline_s=HEALED_S))
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         print(f"killed {number + 1}", flush=True)
 
 
@@ -132,19 +141,19 @@ async def hosts(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     nodes = str(lab.nodes_file(patience_s=PATIENCE_S))
     begun = time.monotonic()
-    whole = begin(lab.folder, "whole", "--nodes-file", nodes)
-    assert await asyncio.to_thread(whole.wait, 240) in (0, 2), (lab.folder / "whole.log").read_text()
+    whole = begin(lab.directory, "whole", "--nodes-file", nodes)
+    assert await asyncio.to_thread(whole.wait, 240) in (0, 2), (lab.directory / "whole.log").read_text()
     whole_s = time.monotonic() - begun
     for number in range(KILLS):
-        draw, folder = random.Random(f"{SEED} {number}"), lab.folder / f"run{number}"
-        run = begin(lab.folder, folder.name, "--nodes-file", nodes)
+        draw, directory = random.Random(f"{SEED} {number}"), lab.directory / f"run{number}"
+        run = begin(lab.directory, directory.name, "--nodes-file", nodes)
         await asyncio.sleep(draw.uniform(0, whole_s))
         how, script = COMPANIONS[number % len(COMPANIONS)]
         struck = draw.sample(list(local.machines), draw.randint(1, len(local.machines)))
         if draw.random() < 0.5:
-            kill_one(run, folder, draw)
+            kill_one(run, directory, draw)
         await asyncio.gather(*(lab.run(name, ["sh", "-c", script]) for name in struck))
-        kill_one(run, folder, draw)
+        kill_one(run, directory, draw)
         left: dict[str, str] = {}
 
         async def nothing(left: dict[str, str] = left) -> bool:
@@ -158,7 +167,7 @@ async def hosts(local: LocalCluster) -> None:
         except AssertionError as error:
             raise AssertionError(f"{error}, seed {SEED}: {left}") from error
         await asyncio.gather(*(lab.run(name, ["rm", "-f", "/var/lib/full"]) for name in local.machines))
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         print(f"killed {number + 1} {how}", flush=True)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.capabilities import RottingDisk
-from harness.api.machine import CLIENTS, ClusterConfig, Death
+from harness.api.machine import CLIENTS, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
 from nodes.backends.local import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
@@ -20,10 +20,11 @@ pytestmark = pytest.mark.needs("SSH hosts")
 
 async def basics(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    deaths: list[Death] = []
-    folder = lab.folder / "run"
+    unexpected_exits: list[UnexpectedExit] = []
+    directory = lab.directory / "run"
     cluster = SshCluster(
-        ClusterConfig(names=("n1", "n2"), folder=folder, on_death=deaths.append), lab.hosts()
+        ClusterConfig(names=("n1", "n2"), directory=directory, on_unexpected_exit=unexpected_exits.append),
+        lab.hosts(),
     )
     try:
         await cluster.up()
@@ -38,8 +39,8 @@ async def basics(local: LocalCluster) -> None:
         assert len(alive) == 1
         assert await n1.kill() == alive
         assert not await n1.alive()
-        assert not deaths
-        assert "one" in (folder / "logs/n1/talk.log").read_text()
+        assert not unexpected_exits
+        assert "one" in (directory / "logs/n1/talk.log").read_text()
     finally:
         await cluster.down()
     for name in local.machines:
@@ -82,7 +83,7 @@ async def until_silent(peer: socket.socket, *, quiet_s: float = 0.5) -> int:
 
 async def power(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    cluster = SshCluster(ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run"), lab.hosts())
+    cluster = SshCluster(ClusterConfig(names=("n1", "n2"), directory=lab.directory / "run"), lab.hosts())
     try:
         await cluster.up()
         n1, lines, loop = cluster.machines["n1"], Lines(), asyncio.get_running_loop()
@@ -124,22 +125,24 @@ def test_a_power_cut_takes_unflushed_data_and_silences_the_host(tmp_path: Path) 
 
 async def files(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts())
     try:
         await cluster.up()
         n1 = cluster.machines["n1"]
-        big = lab.folder / "big"
+        big = lab.directory / "big"
         big.write_bytes(os.urandom(3 << 20))
         big.chmod(0o750)
         await n1.put(big, f"{n1.directory}/deep/er/big")
         await n1.run(["sh", "-c", "cd ~/deep; ln -s er/big link; mkfifo pipe; : > empty"])
-        await n1.get(f"{n1.directory}/deep", lab.folder / "got")
-        got = sorted(str(path.relative_to(lab.folder / "got")) for path in (lab.folder / "got").rglob("*"))
+        await n1.get(f"{n1.directory}/deep", lab.directory / "got")
+        got = sorted(
+            str(path.relative_to(lab.directory / "got")) for path in (lab.directory / "got").rglob("*")
+        )
         assert got == ["empty", "er", "er/big"]
-        assert (lab.folder / "got/er/big").read_bytes() == big.read_bytes()
-        assert (lab.folder / "got/er/big").stat().st_mode & 0o777 == 0o600
+        assert (lab.directory / "got/er/big").read_bytes() == big.read_bytes()
+        assert (lab.directory / "got/er/big").stat().st_mode & 0o777 == 0o600
         with pytest.raises(NodeError, match="n1: copying /gone failed: No such file or directory"):
-            await n1.get("/gone", lab.folder / "gone")
+            await n1.get("/gone", lab.directory / "gone")
         with pytest.raises(NodeError, match="n1: copying /proc/x failed"):
             await n1.put(big, "/proc/x")
         assert "parcel" not in await lab.run("n1", ["ls", "/var/lib/acked"])
@@ -147,13 +150,13 @@ async def files(local: LocalCluster) -> None:
         await cluster.down()
 
 
-def test_files_and_folders_are_copied(tmp_path: Path) -> None:
+def test_files_and_directories_are_copied(tmp_path: Path) -> None:
     on_cluster(files, tmp_path, machines=1)
 
 
 async def rots(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    cluster = SshCluster(ClusterConfig(names=("n1",), folder=lab.folder / "run"), lab.hosts())
+    cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts())
     try:
         await cluster.up()
         n1 = cluster.machines["n1"]

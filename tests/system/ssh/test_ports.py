@@ -54,8 +54,8 @@ SHIPPED = {
 
 async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResult]:
     scenario, system, workload = scenario_file.build(f"{{name: s, backend: ssh, {fields}}}", "s.yaml", ())
-    folder = lab.folder / f"run-{len(list(lab.folder.iterdir()))}"
-    folder.mkdir()
+    directory = lab.directory / f"run-{len(list(lab.directory.iterdir()))}"
+    directory.mkdir()
     faults = [assembly.fault(step, system) for step in scenario.faults]
 
     def make_cluster(config: ClusterConfig) -> SshCluster:
@@ -63,7 +63,7 @@ async def run(lab: Lab, fields: str, hosts: Hosts) -> tuple[RunContext, RunResul
         return SshCluster(replace(config, names=config.names[: len(hosts.hosts)]), hosts)
 
     context = RunContext(
-        Recording(folder, scenario, system, workload), make_cluster, faults, Interrupts(), Observer()
+        Recording(directory, scenario, system, workload), make_cluster, faults, Interrupts(), Observer()
     )
     return context, await lifecycle.execute(context)
 
@@ -119,7 +119,7 @@ async def without_root(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     alarms = asyncio.Queue[str]()
     config = ClusterConfig(
-        names=("n1",), folder=lab.folder / "run", ports={"peer": 7001}, on_stranger=alarms.put_nowait
+        names=("n1",), directory=lab.directory / "run", ports={"peer": 7001}, on_stranger=alarms.put_nowait
     )
     cluster, own = SshCluster(config, lab.hosts(user=USER)), Lines()
     try:

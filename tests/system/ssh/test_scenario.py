@@ -27,18 +27,20 @@ expect: {recovered: "yes"}
 
 async def main_job(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "scenario.yaml").write_text(SCENARIO)
+    (lab.directory / "scenario.yaml").write_text(SCENARIO)
     nodes = str(lab.nodes_file())
     done = await lab.acked(
-        "run", "scenario.yaml", "--nodes-file", nodes, "--folder", "run", "--json", timeout_s=300
+        "run", "scenario.yaml", "--nodes-file", nodes, "--directory", "run", "--json", timeout_s=300
     )
     assert done.code == 0, done
     result = json.loads(done.out)
     assert result["verdict"] == "passed", result
     assert result["acknowledged"] > result["lost"] == 0
     assert not result["warnings"], result["warnings"]
-    episodes = [json.loads(line) for line in (lab.folder / "run/episodes.jsonl").read_text().splitlines()]
-    healed = {one["fault"] for one in episodes if one["healed"] and all(p["shown"] for p in one["healed"])}
+    injections = [
+        json.loads(line) for line in (lab.directory / "run/injections.jsonl").read_text().splitlines()
+    ]
+    healed = {one["fault"] for one in injections if one["healed"] and all(p["shown"] for p in one["healed"])}
     assert healed == {"kill", "partition", "power-cut"}
     for name in local.machines:
         assert await lab.left_behind(name) == "", await lab.left_behind(name)
@@ -62,7 +64,7 @@ faults:
 
 async def side_by_side(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "anywhere.yaml").write_text(SIDE_BY_SIDE)
+    (lab.directory / "anywhere.yaml").write_text(SIDE_BY_SIDE)
     backends = ("sim", "local", "ssh")
     done = await lab.acked(
         *("verify", "anywhere.yaml", "--nodes-file", str(lab.nodes_file()), "--json", "--results", "runs"),
@@ -71,13 +73,13 @@ async def side_by_side(local: LocalCluster) -> None:
     )
     assert done.code == 0, done
     result = json.loads(done.out)
-    cells = [cell["example"] for cell in result["cells"]]
-    assert [(cell["title"], cell["backend"], cell["verdict"]) for cell in cells] == [
+    test_cases = [test_case["example"] for test_case in result["test_cases"]]
+    assert [(test_case["title"], test_case["backend"], test_case["verdict"]) for test_case in test_cases] == [
         ("anywhere", backend, "passed") for backend in backends
     ]
-    assert len({cell["seed"] for cell in cells}) == 1
-    assert all(cell["acknowledged"] > 50 for cell in cells)
-    page = (Path(result["folder"]) / "report.html").read_text()
+    assert len({test_case["seed"] for test_case in test_cases}) == 1
+    assert all(test_case["acknowledged"] > 50 for test_case in test_cases)
+    page = (Path(result["directory"]) / "report.html").read_text()
     assert "Side by side" in page
     assert all(f"anywhere-{backend}/report.html" in page for backend in backends)
 
@@ -100,7 +102,7 @@ faults:
 
 async def with_an_operator(local: LocalCluster) -> None:
     lab = await Lab.build(local)
-    (lab.folder / "disks.yaml").write_text(TWO_DISKS)
+    (lab.directory / "disks.yaml").write_text(TWO_DISKS)
     backends = ("sim", "local", "ssh")
     done = await lab.acked(
         *("verify", "disks.yaml", "--nodes-file", str(lab.nodes_file()), "--json", "--results", "runs"),
@@ -109,13 +111,13 @@ async def with_an_operator(local: LocalCluster) -> None:
     )
     assert done.code == 0, done
     result = json.loads(done.out)
-    cells = [cell["example"] for cell in result["cells"]]
-    assert [(cell["backend"], cell["verdict"]) for cell in cells] == [
+    test_cases = [test_case["example"] for test_case in result["test_cases"]]
+    assert [(test_case["backend"], test_case["verdict"]) for test_case in test_cases] == [
         (backend, "passed") for backend in backends
     ]
     for backend in backends:
-        run = Path(result["folder"]) / "cells" / f"two-disks-{backend}"
-        rescue = json.loads((run / "results.json").read_text())["episodes"][-1]
+        run = Path(result["directory"]) / "test_cases" / f"two-disks-{backend}"
+        rescue = json.loads((run / "results.json").read_text())["injections"][-1]
         assert (rescue["fault"], rescue["targets"], rescue["compared"]) == (
             "promote",
             ["n3"],

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.capabilities import PowerControl, WipeableDisk
-from harness.api.machine import ClusterConfig, UserFolders
+from harness.api.machine import ClusterConfig, UserDirectories
 from harness.errors import NodeError
 from nodes.backends.local import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
@@ -29,16 +29,16 @@ AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "
 async def serve(machine: object) -> None:
     """Run a server that is nobody, and look that its data are kept as long as others'."""
     assert (
-        isinstance(machine, UserFolders)
+        isinstance(machine, UserDirectories)
         and isinstance(machine, PowerControl)
         and isinstance(machine, WipeableDisk)
     )
     for life in range(3):
-        folder = await machine.folder_of("nobody")
+        directory = await machine.directory_of("nobody")
         said = Lines()
-        kept = (await machine.run(["cat", f"{folder}/file"])).stdout
+        kept = (await machine.run(["cat", f"{directory}/file"])).stdout
         assert kept == (b"data\n" if life == 1 else b""), life
-        await machine.start("server", [*AS_NOBODY, folder, machine.directory], on_line=said)
+        await machine.start("server", [*AS_NOBODY, directory, machine.directory], on_line=said)
         await said.wait_for(b"up")
         assert said.seen == [b"written", b"up"], (
             "it can write there, list nothing above, and enter nothing else"
@@ -48,14 +48,14 @@ async def serve(machine: object) -> None:
         else:
             await machine.cut_power()
             await machine.restore_power()
-    with pytest.raises(NodeError, match=r"no folder for the user stranger: id: .*no such user"):
-        await machine.folder_of("stranger")
+    with pytest.raises(NodeError, match=r"no directory for the user stranger: id: .*no such user"):
+        await machine.directory_of("stranger")
 
 
 async def kinds(local: LocalCluster) -> None:
     await serve(local.machines["n1"])
     lab = await Lab.build(local)
-    config = ClusterConfig(names=("n1", "n2"), folder=lab.folder / "run")
+    config = ClusterConfig(names=("n1", "n2"), directory=lab.directory / "run")
     hosts = SshCluster(config, lab.hosts())
     try:
         await hosts.up()
@@ -65,6 +65,6 @@ async def kinds(local: LocalCluster) -> None:
     assert not any([await lab.left_behind(name) for name in hosts.machines])
 
 
-def test_a_server_that_gives_up_root_has_a_folder_of_its_own(tmp_path: Path) -> None:
+def test_a_server_that_gives_up_root_has_a_directory_of_its_own(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)  # as root's home is, below which runs often are
     on_cluster(kinds, tmp_path, machines=2)

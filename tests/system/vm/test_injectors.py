@@ -40,7 +40,9 @@ def cluster(
     vms: VirtualMachines, runner: asyncio.Runner, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[VagrantCluster]:
     async def up() -> VagrantCluster:
-        made = VagrantCluster(ClusterConfig(names=("n1", "n2"), folder=tmp_path_factory.mktemp("run")), vms)
+        made = VagrantCluster(
+            ClusterConfig(names=("n1", "n2"), directory=tmp_path_factory.mktemp("run")), vms
+        )
         await made.up()
         return made
 
@@ -62,7 +64,7 @@ def machine(cluster: VagrantCluster, runner: asyncio.Runner) -> VagrantMachine:
 
 @pytest.fixture
 def say(machine: VagrantMachine, runner: asyncio.Runner) -> Say:
-    """Run a script on the machine, in the folder of its machine."""
+    """Run a script on the machine, in the directory of its machine."""
 
     return lambda script: runner.run(disk_conformance.say(machine, script))
 

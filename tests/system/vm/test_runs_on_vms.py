@@ -35,16 +35,16 @@ def test_a_planted_bug_is_found(tmp_path: Path, file: Path) -> None:
 
 @pytest.mark.parametrize("fault", ["lying-flush", "clock-jump"])
 def test_the_store_passes_under_the_faults_of_virtual_machines(tmp_path: Path, fault: str) -> None:
-    cell = ("--mode", "quorum", "--fault", f"{fault}:primary", "--time-limit", "6")
-    result = acked("verify", "--backend", "vagrant", *cell, cwd=tmp_path)
-    assert [each["state"] for each in result["cells"]] == ["passing"]
+    test_case = ("--mode", "quorum", "--fault", f"{fault}:primary", "--time-limit", "6")
+    result = acked("verify", "--backend", "vagrant", *test_case, cwd=tmp_path)
+    assert [each["state"] for each in result["test_cases"]] == ["passing"]
 
 
 def test_one_scenario_passes_on_all_kinds_of_machines(tmp_path: Path, vms: VirtualMachines) -> None:
     backends = [f"--backend={backend}" for backend in ("sim", "local", "ssh", "vagrant")]
-    options = ("--jobs=1", *backends, "--nodes-file", vms.folder / "nodes.yaml")
+    options = ("--jobs=1", *backends, "--nodes-file", vms.directory / "nodes.yaml")
     result = acked("verify", PROJECT / "side-by-side.yaml", *options, cwd=tmp_path)
-    assert [each["example"]["verdict"] for each in result["cells"]] == ["passed"] * 4
+    assert [each["example"]["verdict"] for each in result["test_cases"]] == ["passed"] * 4
 
 
 def test_spoilt_machines_are_reset_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:

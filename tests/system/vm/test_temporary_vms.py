@@ -28,7 +28,7 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
         time.sleep(0.5)
 
 
-# The killed command comes first, so that the next one meets its folder.
+# The killed command comes first, so that the next one meets its directory.
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT], ids=lambda each: each.name)
 def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: signal.Signals) -> None:
     before, began = host(), time.time()
@@ -37,7 +37,7 @@ def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: si
 
         def booting() -> bool:
             assert command.poll() is None
-            consoles = list(settings.cluster_folder().glob("consoles/*.log"))
+            consoles = list(settings.cluster_directory().glob("consoles/*.log"))
             return bool(consoles) and all(each.stat().st_mtime > began for each in consoles)
 
         try:
@@ -50,4 +50,4 @@ def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: si
     wait_until(lambda: host() == before, "the host to be as before")
     assert lifecycle.existing() is None
     if ending is signal.SIGINT:
-        assert (command.returncode, settings.cluster_folder().exists()) == (130, False)
+        assert (command.returncode, settings.cluster_directory().exists()) == (130, False)

@@ -21,16 +21,16 @@ async function unpack(packed) {
   const table = (length) => ({
     at: new Float64Array(length), series: new Uint8Array(length), level: new Uint16Array(length), count: new Uint32Array(length),
   });
-  const cell = (column, row) => {
+  const bucket = (column, row) => {
     const i = column * 4 * rows + row;
     return bytes[i] | bytes[i + rows] << 8 | bytes[i + 2 * rows] << 16 | bytes[i + 3 * rows] << 24;
   };
   const counted = data.counted = table(rows), singles = data.singles = table(data.texts.length);
   for (let row = 0, at = data.firstSlice + data.slice / 2; row < rows; row++) {
-    counted.at[row] = at += cell(0, row) * data.slice;
-    counted.series[row] = cell(1, row);
-    counted.level[row] = level(cell(2, row) ? (cell(2, row) - 1) / data.levelsADecade : high);
-    counted.count[row] = cell(3, row);
+    counted.at[row] = at += bucket(0, row) * data.slice;
+    counted.series[row] = bucket(1, row);
+    counted.level[row] = level(bucket(2, row) ? (bucket(2, row) - 1) / data.levelsADecade : high);
+    counted.count[row] = bucket(3, row);
   }
   let at = 0;
   singles.at.set(data.gaps.map((gap) => at += gap));
@@ -93,7 +93,7 @@ function summarise(data, view, most) {
   return { first, step, middles, counts, median: quantile(0.5), high: quantile(0.99) };
 }
 
-// Counts the wanted operations on a grid of time and latency. Each cell has one count for each layer.
+// Counts the wanted operations on a grid of time and latency. Each bucket has one count for each layer.
 function scatter(data, { from, until, wanted }, columns, rows) {
   const grid = new Uint32Array(columns * rows * 4), across = columns / (until - from);
   const rowOf = Uint32Array.from({ length: data.levels }, (_, level) => rows - 1 - Math.floor(level * rows / data.levels));

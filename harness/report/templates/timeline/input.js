@@ -107,7 +107,7 @@ function listenToControls(view) {
     const at = parseFloat(event.target.closest("[data-at-ns]")?.dataset.atNs);
     if (Number.isNaN(at)) return;
     event.preventDefault();
-    location.hash = root.id; // the Back button then returns to the story
+    location.hash = root.id; // the Back button then returns to the explanation
     root.scrollIntoView();
     stage.focus({ preventScroll: true });
     view.jump(at);

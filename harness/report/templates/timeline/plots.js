@@ -1,6 +1,6 @@
 // Draws throughput, latency and lag with uPlot. Labels stay HTML, so that they are sharp in print.
 
-const CELL = 2; // the pixels of one cell in the cloud of latencies
+const BUCKET = 2; // the pixels of one bucket in the cloud of latencies
 const MOST_MARKERS = 5000;
 
 class Plots {
@@ -125,7 +125,7 @@ class Plots {
   }
 
   cloud(ctx, width, height, mark) {
-    const columns = Math.ceil(width / CELL), rows = Math.ceil(height / CELL), grid = scatter(this.data, this.view, columns, rows);
+    const columns = Math.ceil(width / BUCKET), rows = Math.ceil(height / BUCKET), grid = scatter(this.data, this.view, columns, rows);
     const pen = canvas(columns, rows), image = pen.createImageData(columns, rows), others = LAYERS.map(() => new Map());
     let most = 4;
     for (let i = 0; i < grid.length; i += 4) if (grid[i] > most) most = grid[i];

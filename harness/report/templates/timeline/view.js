@@ -1,7 +1,7 @@
 // The visible period, the filters and the cursor, and everything that is drawn from them.
 
 const MOST_SHADES = 24; // with more faults in view, their shades and the marks of events would hide everything
-const PIN = 19; // the pixels that a pin of the story needs
+const PIN = 19; // the pixels that a pin of the explanation needs
 const REACH = 14; // how many pixels from a point the pointer still picks it
 
 class View {
@@ -130,14 +130,14 @@ class View {
         }
         if (track.kind === "fault" && !crowded) shades.push(element("i", "", place(from, until)));
       });
-      const story = track.kind === "story";
-      const moments = story ? track.moments.filter(inView) : crowded ? [] : this.visible(track.moments, 12);
-      let x = story ? -50 * PIN / this.width : 0;
+      const explanation = track.kind === "explanation";
+      const moments = explanation ? track.moments.filter(inView) : crowded ? [] : this.visible(track.moments, 12);
+      let x = explanation ? -50 * PIN / this.width : 0;
       moments.forEach(({ from, look, label }, i) => {
-        const room = story ? 100 * PIN / this.width : 0;
+        const room = explanation ? 100 * PIN / this.width : 0;
         x = Math.min(Math.max(this.percent(from), x + room), 100 - (moments.length - i - 0.5) * room);
         labels.push(element("i", look, `left:${x}%`, label));
-        if (story) labels.at(-1).dataset.time = from;
+        if (explanation) labels.at(-1).dataset.time = from;
         if (look.includes("tl-decisive")) shades.push(element("i", "tl-decisive", `left:${this.percent(from)}%`));
       });
       rows[index].replaceChildren(...made, ...labels);

@@ -1,7 +1,7 @@
 name: 21c-etcd-lost-disk
 system: etcd
 mode: quorum
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 6, rate: 30}
 time_limit_s: 15
 recovery_s: 60

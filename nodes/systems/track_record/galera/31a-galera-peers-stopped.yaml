@@ -1,7 +1,7 @@
 name: 31a-galera-peers-stopped
 system: galera
 mode: semi_sync_memory
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 4, rate: 50}

@@ -3,7 +3,7 @@ system: litestream
 mode: async
 nodes: 1
 settings: {version: "0.5.5", parameters: {checkpoint-interval: 8s}}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 1, rate: 1.7, reads: 0, quiet_s: 11}   # writes for 11 s, then none
 time_limit_s: 21
 faults:

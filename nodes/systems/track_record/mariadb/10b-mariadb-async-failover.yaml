@@ -3,7 +3,7 @@ system: mariadb
 mode: async
 ready_s: 180
 recovery_s: 90
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 8
 faults:

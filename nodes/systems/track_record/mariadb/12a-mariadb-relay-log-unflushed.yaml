@@ -5,7 +5,7 @@ nodes: 2
 settings: {parameters: {sync_master_info: 1, sync_relay_log_info: 1}}
 ready_s: 180
 recovery_s: 90
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 16
 faults:

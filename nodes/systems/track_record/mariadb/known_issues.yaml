@@ -1,7 +1,7 @@
 10a-mariadb-semi-sync-timeout:
   setting: semi-sync, rpl_semi_sync_master_timeout=500
   fault: the primary is cut off and killed; the most advanced replica is promoted
-  documented: After the time-out the primary goes on with asynchronous replication.
+  documented: After the timeout the primary goes on with asynchronous replication.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: failed
   loses: true
@@ -25,7 +25,7 @@
   checker: dirty-read
 
 11b-mariadb-after-sync:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC no client sees a transaction before a replica has it.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
@@ -50,7 +50,7 @@
   loses: false
 
 13a-mariadb-relay-log-applied:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: the primary dies; its lagging replica applies the relay log and is promoted
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
@@ -59,7 +59,7 @@
   ci: true
 
 13b-mariadb-relay-log-purged:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: the primary dies; its lagging replica restarts and is promoted
   documented: A replica that uses GTIDs deletes its relay log when it restarts.
   source: https://github.com/mariadb-corporation/mariadb-docs/pull/844
@@ -68,7 +68,7 @@
   ci: true
 
 13c-mariadb-soak:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed; automatic failover
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed; automatic failover
   fault: kills, partitions, power cuts, pauses and lost disks, one after the other
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
@@ -77,7 +77,7 @@
   soak: true
 
 13f-mariadb-binlog-flush-fails:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: a flush of the primary's binary log fails; half a second later its power is cut
   documented: With sync_binlog=1 a crash takes no committed transaction from the binary log. The primary goes on
     after the error, and recovers with a shorter log than its replica has. Replication stops, and so do writes.
@@ -89,7 +89,7 @@
   open: It repeated in 1 of 10 runs. Usually the error strikes InnoDB's log, and then the server stops in time.
 
 13h-mariadb-reconnect-deadlock:
-  setting: semi-sync, no time-out, slave_net_timeout=4, one replica
+  setting: semi-sync, no timeout, slave_net_timeout=4, one replica
   fault: the primary is cut off from its replica five times
   documented: A replica reconnects after slave_net_timeout. But two threads of the primary then wait for each other.
     Replication stops, and so do writes.

@@ -5,7 +5,7 @@ nodes: 2
 settings: {version: "8.4.2"}
 ready_s: 180
 recovery_s: 90
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 12
 faults:

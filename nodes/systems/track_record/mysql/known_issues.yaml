@@ -1,7 +1,7 @@
 10c-mysql-semi-sync-timeout:
   setting: semi-sync, rpl_semi_sync_source_timeout=500
   fault: the primary is cut off and killed; the most advanced replica is promoted
-  documented: After the time-out the source reverts to asynchronous replication.
+  documented: After the timeout the source reverts to asynchronous replication.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
   verdict: failed
   loses: true
@@ -16,7 +16,7 @@
   checker: dirty-read
 
 11d-mysql-after-sync:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: the primary is cut off and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC all clients see a transaction only after a replica has acknowledged it.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
@@ -24,7 +24,7 @@
   loses: false
 
 11e-mysql-restart-exposes-commits:
-  setting: semi-sync, AFTER_SYNC, no time-out, all logs flushed
+  setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: the primary restarts while commits wait, then a failover
   documented: A primary that restarts commits the transactions that no replica has acknowledged. It must be discarded.
   source: https://bugs.mysql.com/bug.php?id=99370
@@ -67,7 +67,7 @@
   loses: true
 
 13g-mysql-lost-acknowledgement:
-  setting: semi-sync, AFTER_SYNC, no time-out; all clients write to one row
+  setting: semi-sync, AFTER_SYNC, no timeout; all clients write to one row
   fault: the primary does not hear its replica for 8 s
   documented: If its acknowledgement is lost, a commit still waits after the replica has reconnected. The
     acknowledgement of a later commit releases it.

@@ -2,7 +2,7 @@ name: 17f-nats-newest-power-cut
 system: nats
 mode: quorum
 settings: {version: "2.15.1"}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 3, rate: 50}
 time_limit_s: 4
 recovery_s: 60

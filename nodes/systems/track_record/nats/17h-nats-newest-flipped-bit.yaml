@@ -2,7 +2,7 @@ name: 17h-nats-newest-flipped-bit
 system: nats
 mode: quorum
 settings: {version: "2.15.1", sync_interval: always}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 3, rate: 30}
 time_limit_s: 20
 faults:

@@ -2,7 +2,7 @@ name: 17i-nats-newest-damaged-snapshot
 system: nats
 mode: quorum
 settings: {version: "2.15.1", sync_interval: always}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 3, rate: 5}
 time_limit_s: 96
 recovery_s: 30

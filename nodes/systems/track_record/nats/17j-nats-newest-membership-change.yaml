@@ -3,7 +3,7 @@ system: nats
 mode: quorum
 nodes: 5
 settings: {version: "2.15.1", sync_interval: always}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 6, rate: 20}
 time_limit_s: 45
 faults:

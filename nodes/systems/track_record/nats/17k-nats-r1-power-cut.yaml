@@ -3,7 +3,7 @@ system: nats
 mode: async
 nodes: 1
 settings: {version: "2.12.1"}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 3, rate: 50}
 time_limit_s: 4
 recovery_s: 60

@@ -2,7 +2,7 @@ name: 18b-nats-always-one-power-cut-and-a-split
 system: nats
 mode: quorum
 settings: {version: "2.12.1", sync_interval: always}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 6, rate: 30}
 time_limit_s: 40
 recovery_s: 60

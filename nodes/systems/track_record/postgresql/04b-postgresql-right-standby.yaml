@@ -1,7 +1,7 @@
 name: 04b-postgresql-right-standby
 system: postgresql
 mode: semi_sync
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 7
 faults:

@@ -2,7 +2,7 @@ name: 05a-postgresql-remote-write
 system: postgresql
 mode: semi_sync_memory
 nodes: 2
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 10
 faults:

@@ -3,7 +3,7 @@ system: patroni
 mode: semi_sync
 ready_s: 180
 recovery_s: 120
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 20}
 time_limit_s: 55
 faults:

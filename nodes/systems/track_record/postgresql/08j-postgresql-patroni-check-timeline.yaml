@@ -4,7 +4,7 @@ mode: async
 settings: {patroni: {check_timeline: true}}
 ready_s: 180
 recovery_s: 120
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 20}
 time_limit_s: 56
 faults:

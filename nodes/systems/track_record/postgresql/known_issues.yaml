@@ -19,7 +19,7 @@
 
 02b-postgresql-driver-timeout:
   setting: synchronous_commit=on, ANY 1; the client ignores the warning
-  fault: the driver's time-out cancels waiting commits, then a failover
+  fault: the driver's timeout cancels waiting commits, then a failover
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
@@ -37,7 +37,7 @@
 
 02d-postgresql-driver-timeout-honoured:
   setting: synchronous_commit=on, ANY 1; the client honours the warning
-  fault: the driver's time-out cancels waiting commits, then a failover
+  fault: the driver's timeout cancels waiting commits, then a failover
   documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c

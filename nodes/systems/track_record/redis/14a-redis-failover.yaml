@@ -1,7 +1,7 @@
 name: 14a-redis-failover
 system: redis
 mode: async
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 7
 faults:

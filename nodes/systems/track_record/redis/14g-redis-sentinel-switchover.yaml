@@ -2,7 +2,7 @@ name: 14g-redis-sentinel-switchover
 system: redis
 mode: async
 settings: {failover: sentinel}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 30}
 time_limit_s: 20
 recovery_s: 60

@@ -1,7 +1,7 @@
 name: 14h-redis-switchover
 system: redis
 mode: async
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 30}
 time_limit_s: 20
 recovery_s: 60

@@ -2,7 +2,7 @@ name: 15a-redis-wait-ignored
 system: redis
 mode: async
 settings: {wait: 1, ignore_count: true}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 7
 faults:

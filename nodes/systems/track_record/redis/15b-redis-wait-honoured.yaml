@@ -2,7 +2,7 @@ name: 15b-redis-wait-honoured
 system: redis
 mode: semi_sync_memory
 settings: {wait: 1}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 7
 faults:

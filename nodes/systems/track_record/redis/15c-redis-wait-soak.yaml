@@ -2,7 +2,7 @@ name: 15c-redis-wait-soak
 system: redis
 mode: semi_sync_memory
 settings: {wait: 1, failover: automatic}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 30}
 time_limit_s: 60
 recovery_s: 60

@@ -2,7 +2,7 @@ name: 16a-redis-empty-restart
 system: redis
 mode: async
 settings: {parameters: {appendonly: no}}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 5
 faults:

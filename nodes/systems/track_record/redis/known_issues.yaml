@@ -50,7 +50,7 @@
 15a-redis-wait-ignored:
   setting: WAIT 1; the client ignores the count
   fault: the primary is cut off and dies; an operator promotes the most advanced replica
-  documented: WAIT also returns after its time-out, and only the count shows that no replica has the write.
+  documented: WAIT also returns after its timeout, and only the count shows that no replica has the write.
   source: https://redis.io/docs/latest/commands/wait/
   verdict: failed
   loses: true

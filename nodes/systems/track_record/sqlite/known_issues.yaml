@@ -10,7 +10,7 @@
 24b-sqlite-rollback-journal-extra:
   setting: "`journal_mode=DELETE`, `synchronous=EXTRA`"
   fault: the power is cut between two commits
-  documented: EXTRA also flushes the folder after it has removed the journal.
+  documented: EXTRA also flushes the directory after it has removed the journal.
   source: https://www.sqlite.org/pragma.html#pragma_synchronous
   verdict: passed
   loses: false

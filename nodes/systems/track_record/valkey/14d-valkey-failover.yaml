@@ -2,7 +2,7 @@ name: 14d-valkey-failover
 system: valkey
 mode: async
 settings: {version: "9.1.0"}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 50}
 time_limit_s: 7
 faults:

@@ -2,7 +2,7 @@ name: 14e-valkey-sentinel-partition
 system: valkey
 mode: async
 settings: {version: "9.1.0", failover: sentinel}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 30}
 time_limit_s: 15
 recovery_s: 60

@@ -2,7 +2,7 @@ name: 15d-valkey-wait-soak
 system: valkey
 mode: semi_sync_memory
 settings: {version: "9.1.0", wait: 1, failover: automatic}
-promise: no acknowledged write is lost
+guarantee: no acknowledged write is lost
 workload: {name: append, clients: 4, rate: 30}
 time_limit_s: 60
 recovery_s: 60

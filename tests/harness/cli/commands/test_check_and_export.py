@@ -12,7 +12,7 @@ from harness.cli import command_line
 
 @pytest.fixture
 def acked(tmp_path, monkeypatch, capsys):
-    """Call the command line in a folder of its own; return exit code, standard output and standard error."""
+    """Call the command line in a directory of its own; return exit code, standard output and standard error."""
     monkeypatch.chdir(tmp_path)
 
     def run(*args):
@@ -35,7 +35,7 @@ def original(tmp_path_factory):
     """A batch with one run, which violates its guarantee."""
     place = tmp_path_factory.mktemp("check")
     (place / "s.yaml").write_text(SCENARIO)
-    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--budget", "1h", "--folder", "batch"]
+    argv = [sys.executable, "-m", "harness", "run", "s.yaml", "--budget", "1h", "--directory", "batch"]
     done = subprocess.run(argv, cwd=place, capture_output=True, check=False)
     assert done.returncode == 1, done
     return place / "batch"
@@ -48,28 +48,28 @@ def batch(original, tmp_path):
 
 @pytest.fixture
 def run(batch):
-    return batch / "cells" / "s"
+    return batch / "test_cases" / "s"
 
 
-def records(folder):
+def records(directory):
     """Return the content of every file except the reports and the manifests."""
-    files = (path for path in folder.rglob("*") if path.is_file() and path.name not in REPORTS)
+    files = (path for path in directory.rglob("*") if path.is_file() and path.name not in REPORTS)
     return {path: path.read_bytes() for path in files if not path.name.endswith("acked-files.txt")}
 
 
 @pytest.mark.parametrize("kind", ["run", "batch"])
 def test_check_rewrites_the_reports_preserves_the_records_and_exits_with_the_verdict(acked, request, kind):
-    folder = request.getfixturevalue(kind)
-    before = records(folder)
+    directory = request.getfixturevalue(kind)
+    before = records(directory)
     for name in REPORTS:
-        (folder / name).unlink()
-    code, out, err = acked("check", str(folder))
+        (directory / name).unlink()
+    code, out, err = acked("check", str(directory))
     assert (code, err) == (1, "")
-    assert out.startswith("FAILED: ") and out.endswith(f": {folder}/report.html\n")
+    assert out.startswith("FAILED: ") and out.endswith(f": {directory}/report.html\n")
     assert "warning" not in out
-    assert all("failed" in (folder / name).read_text().lower() for name in REPORTS)
-    assert records(folder) == before
-    assert json.loads(acked("check", str(folder), "--json")[1])["verdict"] == "failed"
+    assert all("failed" in (directory / name).read_text().lower() for name in REPORTS)
+    assert records(directory) == before
+    assert json.loads(acked("check", str(directory), "--json")[1])["verdict"] == "failed"
 
 
 def test_a_result_that_differs_from_the_recorded_one_is_reported_everywhere(acked, run):
@@ -128,18 +128,18 @@ def test_a_log_pattern_adds_a_check_to_a_run_and_is_refused_for_a_batch(acked, b
     assert "changed checks: log-patterns" in acked("check", str(run), "--log-pattern", "panic")[1]
     assert "n1.log:1: panic: oh" in (run / "report.html").read_text()
     code, _, err = acked("check", str(batch), "--log-pattern", "panic")
-    assert code == 64 and f"apply only to a run; the runs of this batch are in {batch}/cells" in err
+    assert code == 64 and f"apply only to a run; the runs of this batch are in {batch}/test_cases" in err
 
 
 @pytest.mark.parametrize("kind", ["run", "batch"])
 def test_a_read_only_directory_gets_its_verdict_and_a_warning(acked, request, monkeypatch, kind):
-    folder = request.getfixturevalue(kind)
-    (folder / "report.html").unlink()
+    directory = request.getfixturevalue(kind)
+    (directory / "report.html").unlink()
     monkeypatch.setattr(os, "access", lambda _, mode: mode != os.W_OK)  # root ignores the mode of a directory
-    code, out, err = acked("check", str(folder))
+    code, out, err = acked("check", str(directory))
     assert (code, err) == (1, "")
     assert "warning: the reports were not rewritten, because the directory is read-only" in out
-    assert not (folder / "report.html").exists()
+    assert not (directory / "report.html").exists()
 
 
 def test_a_batch_that_passed_is_an_error_if_its_report_cannot_be_written(acked, batch):

@@ -18,9 +18,9 @@ ALL_WELL = [
 ]
 
 
-def examine(monkeypatch: pytest.MonkeyPatch, checks: list[Check], folder: Path) -> list[Check]:
-    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
-    return list(doctor.examine(folder))
+def examine(monkeypatch: pytest.MonkeyPatch, checks: list[Check], directory: Path) -> list[Check]:
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda directory: checks))
+    return list(doctor.examine(directory))
 
 
 def test_the_doctor_passes_a_host_that_has_all_requirements(
@@ -38,7 +38,7 @@ def test_the_doctor_fails_a_host_that_lacks_any_one_requirement(
 ) -> None:
     checks = [Check(check.what, check.what != missing, "install it", needed=True) for check in ALL_WELL]
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda directory: checks))
     assert command_line.main(["doctor"]) == 2
 
 
@@ -59,7 +59,7 @@ def test_the_exit_code_of_the_doctor_agrees_with_its_json_and_its_text(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     checks = [Check("machines", ok, "said by the kernel", needed=True), *ALL_WELL[:-1]]
-    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda folder: checks))
+    monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(lambda directory: checks))
     assert command_line.main(["doctor", "--json"]) == code
     result = json.loads(capsys.readouterr().out)
     assert result["verify"] is ok
@@ -75,7 +75,7 @@ def test_the_exit_code_of_the_doctor_agrees_with_its_json_and_its_text(
 def test_a_host_probe_that_raises_becomes_a_row_without_a_traceback(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def fail(folder: Path) -> None:
+    def fail(directory: Path) -> None:
         raise BlockingIOError(11, "no more processes")
 
     monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(fail))

@@ -10,13 +10,15 @@ import pytest
 pytestmark = pytest.mark.needs("machines")
 
 
-def acked(folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
+def acked(directory: Path, *args: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "harness", *args]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False)
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=300, check=False)
 
 
-def not_ok(folder: Path) -> tuple[int, dict[str, str]]:
-    done = acked(folder, "system", "check", "./my-db/system.py:MyDbSystem", "--json", "--set", "recovery_s=5")
+def not_ok(directory: Path) -> tuple[int, dict[str, str]]:
+    done = acked(
+        directory, "system", "check", "./my-db/system.py:MyDbSystem", "--json", "--set", "recovery_s=5"
+    )
     print(done.stderr)
     steps = json.loads(done.stdout)["steps"]
     return done.returncode, {
@@ -25,33 +27,35 @@ def not_ok(folder: Path) -> tuple[int, dict[str, str]]:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     assert acked(tmp_path, "system", "new", "my-db").returncode == 0
     return tmp_path
 
 
-def test_the_new_adapter_passes_its_check_and_its_scenario_finds_the_loss(folder: Path) -> None:
-    assert not_ok(folder) == (0, {})
-    result = json.loads(acked(folder, "run", "my-db/failover.yaml", "--json").stdout)
+def test_the_new_adapter_passes_its_check_and_its_scenario_finds_the_loss(directory: Path) -> None:
+    assert not_ok(directory) == (0, {})
+    result = json.loads(acked(directory, "run", "my-db/failover.yaml", "--json").stdout)
     assert result["verdict"] == "failed"
     assert result["forbidden"] == result["lost"] > 0
 
 
 @pytest.mark.parametrize("name", ["my-db", "../up"])
-def test_system_new_refuses_an_existing_folder_and_a_path_outside(folder: Path, name: str) -> None:
-    assert acked(folder, "system", "new", name).returncode == 64
+def test_system_new_refuses_an_existing_directory_and_a_path_outside(directory: Path, name: str) -> None:
+    assert acked(directory, "system", "new", name).returncode == 64
 
 
-def test_a_server_that_fails_to_start_ends_the_check_with_its_reason(folder: Path) -> None:
-    (folder / "my-db/server.py").write_text("raise SystemExit('no licence file')")
-    done = acked(folder, "system", "check", "./my-db/system.py:MyDbSystem", "--json", "--set", "ready_s=1000")
+def test_a_server_that_fails_to_start_ends_the_check_with_its_reason(directory: Path) -> None:
+    (directory / "my-db/server.py").write_text("raise SystemExit('no licence file')")
+    done = acked(
+        directory, "system", "check", "./my-db/system.py:MyDbSystem", "--json", "--set", "ready_s=1000"
+    )
     assert "exited with status 1: no licence file" in json.loads(done.stdout)["steps"][0]["detail"]
 
 
 TIME_OUT_FAILS = """try:
             answer = json.loads(await asyncio.wait_for(reader.read(), 1))
         except TimeoutError:
-            raise api.OperationFailed("time-out")"""
+            raise api.OperationFailed("timeout")"""
 
 
 @pytest.mark.parametrize(
@@ -67,7 +71,7 @@ TIME_OUT_FAILS = """try:
                 'applied=answer["offset"]': "applied=1",
                 "def promote": "def other",
             },
-            {"time-out": "wrong", "lag": "wrong", "failover": "missing", "order": "wrong"},
+            {"timeout": "wrong", "lag": "wrong", "failover": "missing", "order": "wrong"},
         ),
         (
             {'"read", *keys)': '"read", *keys) if not setattr(self, "server", ("10.77.0.2", 7000)) else 0'},
@@ -76,12 +80,12 @@ TIME_OUT_FAILS = """try:
         ({'"follow"': '"status"', "self.primary = node": "pass"}, {"failover": "wrong"}),
     ],
 )
-def test_a_broken_adapter_is_noticed(folder: Path, edits: dict[str, str], found: dict[str, str]) -> None:
-    adapter = folder / "my-db/system.py"
+def test_a_broken_adapter_is_noticed(directory: Path, edits: dict[str, str], found: dict[str, str]) -> None:
+    adapter = directory / "my-db/system.py"
     for before, after in edits.items():
         assert before in adapter.read_text()
         adapter.write_text(adapter.read_text().replace(before, after))
-    assert not_ok(folder) == (1, found)
+    assert not_ok(directory) == (1, found)
 
 
 NEVER_RETURNS = """try:
@@ -93,19 +97,19 @@ NEVER_RETURNS = """try:
             raise"""
 
 
-def test_a_run_whose_driver_hangs_for_good_ends_with_an_error_and_a_page(folder: Path) -> None:
-    adapter = folder / "my-db/system.py"
+def test_a_run_whose_driver_hangs_for_good_ends_with_an_error_and_a_page(directory: Path) -> None:
+    adapter = directory / "my-db/system.py"
     text = adapter.read_text().replace("answer = json.loads(await reader.read())", NEVER_RETURNS)
     adapter.write_text(text + "from harness.run import hangs\nhangs.HANG_S = 1\n")
-    (folder / "paused.yaml").write_text(
+    (directory / "paused.yaml").write_text(
         "{name: paused, system: './my-db/system.py:MyDbSystem', mode: async, workload: {rate: 20},"
         " faults: [{pause: {}, target: n2, at_s: 0.2, for_s: 4}]}"
     )
-    done = acked(folder, "run", "paused.yaml", "--json")
+    done = acked(directory, "run", "paused.yaml", "--json")
     result = json.loads(done.stdout)
     assert (done.returncode, result["verdict"]) == (3, "error")
     assert "the adapter hangs" in result["error"]
-    assert "the adapter hangs" in (folder / "runs/latest/report.html").read_text()
+    assert "the adapter hangs" in (directory / "runs/latest/report.html").read_text()
 
 
 CLIENT = """
@@ -144,7 +148,7 @@ for line in sys.stdin:
 """
 
 
-def test_a_yaml_file_in_place_of_the_adapter_finds_the_same_loss(folder: Path) -> None:
+def test_a_yaml_file_in_place_of_the_adapter_finds_the_same_loss(directory: Path) -> None:
     system = {
         "modes": ["async"],
         "ports": {"server": 7000},
@@ -161,10 +165,10 @@ def test_a_yaml_file_in_place_of_the_adapter_finds_the_same_loss(folder: Path) -
             "{primary}",
         ],
     }
-    (folder / "my-db/toy.yaml").write_text(json.dumps(system))
+    (directory / "my-db/toy.yaml").write_text(json.dumps(system))
     result = json.loads(
-        acked(folder, "run", "my-db/failover.yaml", "--system", "my-db/toy.yaml", "--json").stdout
+        acked(directory, "run", "my-db/failover.yaml", "--system", "my-db/toy.yaml", "--json").stdout
     )
     assert result["forbidden"] == result["lost"] > 0
-    assert "only with --trust" in acked(folder, "run", "runs/latest").stderr
-    assert acked(folder / "runs", "check", "latest", "--trust").returncode == 1
+    assert "only with --trust" in acked(directory, "run", "runs/latest").stderr
+    assert acked(directory / "runs", "check", "latest", "--trust").returncode == 1

@@ -27,11 +27,11 @@ class Timed(ReportingSystem):
         return Waiting(node=node, at_ns=int(at) - origin_ns, epoch=1, reason=what)
 
 
-def keep(folder: Path, lines: list[tuple[str, bytes]]) -> None:
+def keep(directory: Path, lines: list[tuple[str, bytes]]) -> None:
     recorder = EvidenceRecorder()
     recorder.take("n1", 1, b"too early")
     with Spool() as spool:
-        recorder.start(spool, folder, NODES, ORIGIN)
+        recorder.start(spool, directory, NODES, ORIGIN)
         for node, line in lines:
             recorder.take(node, 2000, line)
         recorder.take("n9", 1, b"nobody")

@@ -1,4 +1,4 @@
-"""Run folders: unique under races, a link that is always there, one clear line when a disk refuses."""
+"""Run directories: unique under races, a link that is always there, one clear line when a disk refuses."""
 
 import errno
 import os
@@ -11,21 +11,21 @@ from pathlib import Path
 import pytest
 
 from harness import files
-from harness.errors import DamagedError, FolderError, UsageError
+from harness.errors import DamagedError, DirectoryError, UsageError
 from harness.history.record import run_directory
 
 NOW = datetime(2026, 1, 31, 10, 15, 0, tzinfo=UTC)
 
 
-def test_a_folder_is_named_by_time_name_and_seed(tmp_path: Path) -> None:
+def test_a_directory_is_named_by_time_name_and_seed(tmp_path: Path) -> None:
     east = NOW.astimezone(timezone(timedelta(hours=9)))
-    folder = run_directory.create(tmp_path / "runs", "kill", 7, east)
-    assert folder == tmp_path / "runs" / "20260131T101500Z-kill-s7"
-    assert folder.is_dir()
-    assert (tmp_path / "runs" / "latest").readlink() == Path(folder.name)
+    directory = run_directory.create(tmp_path / "runs", "kill", 7, east)
+    assert directory == tmp_path / "runs" / "20260131T101500Z-kill-s7"
+    assert directory.is_dir()
+    assert (tmp_path / "runs" / "latest").readlink() == Path(directory.name)
 
 
-def test_two_runs_of_one_second_get_two_folders(tmp_path: Path) -> None:
+def test_two_runs_of_one_second_get_two_directories(tmp_path: Path) -> None:
     first = run_directory.create(tmp_path, "kill", 7, NOW)
     second = run_directory.create(tmp_path, "kill", 7, NOW)
     assert second.name == f"{first.name}-2"
@@ -44,19 +44,19 @@ for _ in range(20):
 """
 
 
-def test_many_at_once_get_folders_of_their_own_and_the_link_never_fails(tmp_path: Path) -> None:
+def test_many_at_once_get_directories_of_their_own_and_the_link_never_fails(tmp_path: Path) -> None:
     racers = [
         subprocess.Popen([sys.executable, "-c", RACE, str(tmp_path)], stdout=subprocess.PIPE, text=True)
         for _ in range(4)
     ]
     printed = [racer.communicate(timeout=60)[0].split() for racer in racers]
     assert [racer.returncode for racer in racers] == [0, 0, 0, 0]
-    folders = [folder for some in printed for folder in some]
-    assert len(set(folders)) == 80
+    directories = [directory for some in printed for directory in some]
+    assert len(set(directories)) == 80
     assert sorted(path.name for path in tmp_path.iterdir() if path.name.startswith(".")) == []
 
 
-def test_a_real_folder_called_latest_is_left_alone(tmp_path: Path) -> None:
+def test_a_real_directory_called_latest_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "latest").mkdir()
     (tmp_path / "latest" / "mine.txt").write_text("keep")
     with pytest.raises(UsageError) as caught:
@@ -69,20 +69,24 @@ def test_a_real_folder_called_latest_is_left_alone(tmp_path: Path) -> None:
 
 def test_a_link_that_points_nowhere_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "latest").symlink_to("gone")
-    folder = run_directory.create(tmp_path, "kill", 7, NOW)
-    assert (tmp_path / "latest").resolve() == folder
+    directory = run_directory.create(tmp_path, "kill", 7, NOW)
+    assert (tmp_path / "latest").resolve() == directory
 
 
 def test_disks_of_killed_runs_are_removed_by_the_next_one(tmp_path: Path) -> None:
-    def begun(folder: Path) -> Path:
-        files.claim(folder).mkdir(parents=True, exist_ok=True)
-        files.begin(folder)
-        files.claim(folder / "machines/n1", contents=True).mkdir(parents=True)
-        (folder / "machines/n1/disk.img").write_text("big")
-        (folder / "machines/n1/link").symlink_to(tmp_path / "mine")
-        return folder / "machines"
+    def begun(directory: Path) -> Path:
+        files.claim(directory).mkdir(parents=True, exist_ok=True)
+        files.begin(directory)
+        files.claim(directory / "machines/n1", contents=True).mkdir(parents=True)
+        (directory / "machines/n1/disk.img").write_text("big")
+        (directory / "machines/n1/link").symlink_to(tmp_path / "mine")
+        return directory / "machines"
 
-    killed = [begun(tmp_path / "killed"), begun(tmp_path / "verify"), begun(tmp_path / "verify/cells/one")]
+    killed = [
+        begun(tmp_path / "killed"),
+        begun(tmp_path / "verify"),
+        begun(tmp_path / "verify/test_cases/one"),
+    ]
     (tmp_path / "mine" / "machines").mkdir(parents=True)
     (tmp_path / "verify/machines/notes.txt").touch()
     copy = shutil.copytree(tmp_path / "verify", tmp_path / "saved")
@@ -91,17 +95,17 @@ def test_disks_of_killed_runs_are_removed_by_the_next_one(tmp_path: Path) -> Non
     assert [[path.name for path in disks.glob("*")] for disks in killed] == [[], ["notes.txt"], []]
     assert (tmp_path / "mine" / "machines").exists()
     assert (going_on / "n1" / "disk.img").exists()
-    assert (copy / "cells/one/machines/n1/disk.img").exists()
+    assert (copy / "test_cases/one/machines/n1/disk.img").exists()
 
 
-def test_links_and_pipes_in_a_foreign_run_folder_are_not_followed(tmp_path: Path) -> None:
+def test_links_and_pipes_in_a_foreign_run_directory_are_not_followed(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("of the reader")
     for name in ("links", "pipes"):
         (tmp_path / name / "evidence").mkdir(parents=True)
     (tmp_path / "links" / ".report.html.part").symlink_to(tmp_path / "secret")
     os.mkfifo(tmp_path / "pipes" / "evidence" / "n1.jsonl")
     for name in ("links", "pipes"):
-        with pytest.raises(DamagedError, match="not a regular file or folder"):
+        with pytest.raises(DamagedError, match="not a regular file or directory"):
             run_directory.find(tmp_path / name)
     files.write(tmp_path / "links" / "report.html", b"a page")
     assert (tmp_path / "secret").read_text() == "of the reader"
@@ -117,7 +121,7 @@ def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
 
 
 def test_a_full_disk_is_named(tmp_path: Path) -> None:
-    with pytest.raises(FolderError) as caught, files.explain_write_errors(tmp_path):
+    with pytest.raises(DirectoryError) as caught, files.explain_write_errors(tmp_path):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
     assert str(caught.value) == (f"{tmp_path}: can't be written: No space left on device")
 
@@ -130,25 +134,25 @@ def test_a_file_that_cannot_be_written_leaves_nothing(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self))
 
     monkeypatch.setattr(Path, "write_bytes", full)
-    with pytest.raises(FolderError, match=r"/file: can't be written: No space left on device$"):
+    with pytest.raises(DirectoryError, match=r"/file: can't be written: No space left on device$"):
         files.write(tmp_path / "file", b"x")
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_run_folder_that_is_not_empty_is_refused(tmp_path: Path) -> None:
+def test_a_run_directory_that_is_not_empty_is_refused(tmp_path: Path) -> None:
     assert run_directory.create_exactly(tmp_path / "a" / "b").is_dir()
     (tmp_path / "a" / "b" / "results.json").write_text("{}")
-    with pytest.raises(UsageError, match="not empty; a run needs a folder of its own"):
+    with pytest.raises(UsageError, match="not empty; a run needs a directory of its own"):
         run_directory.create_exactly(tmp_path / "a" / "b")
 
 
-def test_a_run_is_found_by_its_folder_a_link_or_a_file_in_it(tmp_path: Path) -> None:
-    folder = run_directory.create(tmp_path, "kill", 7, NOW)
-    (folder / "results.json").write_text("{}")
-    assert run_directory.find(folder) == folder
-    assert run_directory.find(tmp_path / "latest") == folder
-    assert run_directory.find(folder / "results.json") == folder
-    with pytest.raises(UsageError, match="there is no such run folder"):
+def test_a_run_is_found_by_its_directory_a_link_or_a_file_in_it(tmp_path: Path) -> None:
+    directory = run_directory.create(tmp_path, "kill", 7, NOW)
+    (directory / "results.json").write_text("{}")
+    assert run_directory.find(directory) == directory
+    assert run_directory.find(tmp_path / "latest") == directory
+    assert run_directory.find(directory / "results.json") == directory
+    with pytest.raises(UsageError, match="there is no such run directory"):
         run_directory.find(tmp_path / "gone")
 
 

@@ -14,7 +14,7 @@ from harness.history.recorder import Spool
 
 @pytest.fixture
 def kernel(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder with the kernel's files: nothing waits, unless a test says so."""
+    """A directory with the kernel's files: nothing waits, unless a test says so."""
     monkeypatch.setattr(starvation, "_PRESSURE", tmp_path / "pressure")
     monkeypatch.setattr(starvation, "_QUEUE", tmp_path / "loadavg")
     return tmp_path

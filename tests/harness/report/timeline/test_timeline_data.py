@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from faults.network import Shape, cut_links
 from harness.api.events import Applied, Cause, Elected, Medium, Started, Stored, Truncated, Waiting
-from harness.api.injection import Effect, Episode, Proof
-from harness.api.machine import Death
+from harness.api.injection import Effect, Evidence, Injection
+from harness.api.machine import UnexpectedExit
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import History, Operation, Origin, Outcome
@@ -26,16 +26,16 @@ NODES = ("n1", "n2", "n3")
 NO_ROWS = np.array([], np.int64)
 
 
-def episode(fault="kill", node="n1", from_s=2, until_s=4, *, cut=(), shown=True):
-    return Episode(
+def injection(fault="kill", node="n1", from_s=2, until_s=4, *, cut=(), shown=True):
+    return Injection(
         id=0, fault=fault, targets=(node,), from_ns=from_s * S, until_ns=until_s * S,
         effects=(Effect.KILLED if fault == "kill" else Effect.NETWORK_CUT,),
-        injected=(Proof(what="", shown=shown, cut=tuple(cut)),),
+        injected=(Evidence(what="", shown=shown, cut=tuple(cut)),),
     )  # fmt: skip
 
 
-def lane(node, episodes=(), **facts):
-    track = lanes.of_node(node, lanes.NodeFacts(names=NODES, **facts), episodes, 10 * S)
+def lane(node, injections=(), **facts):
+    track = lanes.of_node(node, lanes.NodeFacts(names=NODES, **facts), injections, 10 * S)
     return [(period.from_ns / S, period.label) for period in track.periods]
 
 
@@ -70,13 +70,13 @@ def test_reports_give_roles_epochs_lag_and_deletions():
         Truncated(node="n1", at_ns=7 * S, epoch=1, first=1, last=2, follows=2),
     ]  # fmt: skip
     facts = {"reported": reported, "samples": list(build.samples(reported, NODES[:2], range(0, 10 * S, S)))}
-    assert lane("n1", [episode(from_s=3, until_s=5)], **facts) == [
+    assert lane("n1", [injection(from_s=3, until_s=5)], **facts) == [
         (0, "primary · epoch 1"), (3, "down (kill)"), (6, "replica"), (7, "deleted 2 entries · replica · epoch 2"),
     ]  # fmt: skip
     assert lane("n2", **facts) == [(0, "replica"), (2, "behind · replica"), (4, "primary · epoch 2")]
     assert lane("n3", **facts) == [(0, "witness")]
-    death = Death(node="n3", process="store", at_ns=S, status=1)
-    assert lane("n3", deaths=[death], **facts) == [(0, "witness"), (1, "down (died)")]
+    unexpected_exit = UnexpectedExit(node="n3", process="store", at_ns=S, status=1)
+    assert lane("n3", unexpected_exits=[unexpected_exit], **facts) == [(0, "witness"), (1, "down (died)")]
 
 
 def test_writes_of_a_deposed_primary_do_not_count_as_lag():
@@ -90,10 +90,10 @@ def test_writes_of_a_deposed_primary_do_not_count_as_lag():
     assert {s.lag_s for s in build.samples(reported, NODES, range(0, 5 * S, S)) if s.node == "n3"} == {0}
 
 
-def test_samples_and_episodes_give_the_lane_of_a_database():
+def test_samples_and_injections_give_the_lane_of_a_database():
     roles = (Role.PRIMARY, Role.PRIMARY, Role.PRIMARY, None, None, Role.REPLICA)
     samples = [StatusSample(at_ns=at_s * S, node="n1", role=role) for at_s, role in enumerate(roles)]
-    assert lane("n1", [episode()], samples=samples, dropped_ns={"n1": [S, S + 1]}) == [
+    assert lane("n1", [injection()], samples=samples, dropped_ns={"n1": [S, S + 1]}) == [
         (0, "primary"), (2, "down (kill)"), (4, "no answer"),
         (5, "dropped 2 acknowledged writes · replica"),
     ]  # fmt: skip
@@ -109,13 +109,13 @@ def test_samples_and_episodes_give_the_lane_of_a_database():
     ],
 )
 def test_the_cut_links_decide_which_lanes_show_a_partition(shape, expected):
-    cut = episode("partition", cut=cut_links(shape, NODES, ["n1"]))
+    cut = injection("partition", cut=cut_links(shape, NODES, ["n1"]))
     assert {node: label for node in NODES for _, label in lane(node, [cut])} == expected
 
 
 def test_a_fault_without_evidence_has_a_band_and_changes_no_lane():
-    assert lane("n1", [episode(shown=False)]) == []
-    assert lanes.of_faults([episode(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
+    assert lane("n1", [injection(shown=False)]) == []
+    assert lanes.of_faults([injection(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
 
 
 def test_a_repeated_report_is_marked_once_and_a_long_one_is_shortened():
@@ -137,7 +137,9 @@ def test_a_long_run_keeps_the_peak_of_the_lag():
 
 
 def test_hundreds_of_faults_fit_into_a_few_rows():
-    rows = lanes.of_faults([episode(f"kind-{n % 30}", from_s=n, until_s=n + 9) for n in range(600)], 999 * S)
+    rows = lanes.of_faults(
+        [injection(f"kind-{n % 30}", from_s=n, until_s=n + 9) for n in range(600)], 999 * S
+    )
     assert len(rows) == lanes.MOST_KINDS + lanes.MOST_ROWS_OF_A_KIND
     assert sum(len(row.periods) for row in rows) == 600
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.analysis import run_analysis
 from harness.api.contract import Failover, Mode, contract_for
 from harness.api.events import Elected
-from harness.api.injection import Episode
+from harness.api.injection import Injection
 from harness.history.history import Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
@@ -18,7 +18,7 @@ from harness.scenario.assembly import node_names
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import Claim, FaultStep, Scenario
+from harness.scenario.scenario import FaultStep, PreconditionKind, Scenario
 from harness.verdict import Verdict
 from tests.support.effort import sample, size
 
@@ -26,7 +26,7 @@ SECOND = 1_000_000_000
 FAILOVERS = ("automatic", "manual")
 
 
-def cell(mode: str, fault_scenario: str, nodes: int = 3, **settings: Any) -> Scenario:
+def make_test_case(mode: str, fault_scenario: str, nodes: int = 3, **settings: Any) -> Scenario:
     rate = (
         200 if fault_scenario == "disk-fills" else 30
     )  # only at the matrix's own rate does the log need a new file
@@ -36,19 +36,19 @@ def cell(mode: str, fault_scenario: str, nodes: int = 3, **settings: Any) -> Sce
     return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
 
 
-def simulate(folder: Path, scenario: Scenario) -> RunResult:
-    result = lifecycle.perform(Recording(folder, scenario))
+def simulate(directory: Path, scenario: Scenario) -> RunResult:
+    result = lifecycle.perform(Recording(directory, scenario))
     assert result.verdict is Verdict.PASSED, result.headline
     return result
 
 
-def steps(result: RunResult) -> list[Episode]:
-    """Return the episodes of the failure's steps, without the pins and what the runbook did afterwards."""
-    faults = (each for each in result.episodes if not each.compared and each.fault != "pin-clients")
+def steps(result: RunResult) -> list[Injection]:
+    """Return the injections of the failure's steps, without the pins and what the runbook did afterwards."""
+    faults = (each for each in result.injections if not each.compared and each.fault != "pin-clients")
     return sorted(faults, key=lambda each: each.id)
 
 
-def stories(result: RunResult) -> str:
+def explanations(result: RunResult) -> str:
     return "\n".join(line for check in result.checks for found in check.findings for line in found.lines)
 
 
@@ -85,10 +85,10 @@ KEPT = [
 
 
 @pytest.mark.parametrize(("mode", "fault_scenario", "failover", "nodes"), sample(SWEEP, KEPT))
-def test_every_cell_passes_and_only_the_weak_modes_lose_writes(
+def test_every_test_case_passes_and_only_the_weak_modes_lose_writes(
     tmp_path: Path, mode: str, fault_scenario: str, failover: str, nodes: int
 ) -> None:
-    result = simulate(tmp_path, cell(mode, fault_scenario, nodes, failover=failover))
+    result = simulate(tmp_path, make_test_case(mode, fault_scenario, nodes, failover=failover))
     assert result.lost == result.permitted
     if failover in LOSING.get((mode, fault_scenario), ()):
         assert result.lost
@@ -100,9 +100,9 @@ def test_every_cell_passes_and_only_the_weak_modes_lose_writes(
 def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
     tmp_path: Path, failover: str
 ) -> None:
-    result = simulate(tmp_path, cell("async", "primary-isolated", failover=failover))
+    result = simulate(tmp_path, make_test_case("async", "primary-isolated", failover=failover))
     assert result.failovers == 1 and result.lost == result.permitted > 0
-    assert "clause " in stories(result) and "operator_promoted_non_holder" not in stories(result)
+    assert "clause " in explanations(result) and "operator_promoted_non_holder" not in explanations(result)
 
 
 @pytest.mark.parametrize(
@@ -117,9 +117,9 @@ def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
 def test_a_short_failure_strikes_its_targets_before_it_heals(
     tmp_path: Path, fault_scenario: str, expected: list[str]
 ) -> None:
-    episodes = steps(simulate(tmp_path, cell("semi_sync", fault_scenario)))
-    assert [" ".join((each.fault, *each.targets)) for each in episodes] == expected
-    assert all(one.injected_ns < other.healing_ns for one in episodes for other in episodes)
+    injections = steps(simulate(tmp_path, make_test_case("semi_sync", fault_scenario)))
+    assert [" ".join((each.fault, *each.targets)) for each in injections] == expected
+    assert all(one.injected_ns < other.healing_ns for one in injections for other in injections)
 
 
 @pytest.mark.parametrize("failover", FAILOVERS)
@@ -136,7 +136,7 @@ def test_a_short_failure_strikes_its_targets_before_it_heals(
 def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
     tmp_path: Path, fault_scenario: str, before: list[tuple[str, int]], failover: str
 ) -> None:
-    result = simulate(tmp_path, cell("semi_sync", fault_scenario, failover=failover))
+    result = simulate(tmp_path, make_test_case("semi_sync", fault_scenario, failover=failover))
     earlier, (power, disk, *promotions) = steps(result)[: len(before)], steps(result)[len(before) :]
     assert [(each.fault, len(each.targets)) for each in earlier] == before
     assert [(each.fault, each.targets) for each in (power, disk)] == [
@@ -168,7 +168,9 @@ ROLES = [
 def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
     tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
 ) -> None:
-    by_aim = {each.aim: each for each in steps(simulate(tmp_path, cell(mode, "flush-pending", **cluster)))}
+    by_aim = {
+        each.aim: each for each in steps(simulate(tmp_path, make_test_case(mode, "flush-pending", **cluster)))
+    }
     struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
     assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
     assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
@@ -177,7 +179,7 @@ def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_p
 def test_the_replica_loses_power_just_after_an_acknowledgement_even_if_writes_are_rare(
     tmp_path: Path,
 ) -> None:
-    result = simulate(tmp_path, replace(cell("semi_sync_memory", "flush-pending"), rate=2))
+    result = simulate(tmp_path, replace(make_test_case("semi_sync_memory", "flush-pending"), rate=2))
     (cut,) = (each for each in steps(result) if each.aim == "$slow")
     written = (op for op in Recording(tmp_path).history if op.outcome is Outcome.OK and op.f == "append")
     assert any(0 <= cut.from_ns - op.return_ns < SECOND // 100 for op in written)
@@ -191,12 +193,16 @@ def test_no_client_gives_up_on_a_server_that_flushes_for_each_in_turn() -> None:
 
 
 def test_the_replicas_of_async_lose_power_too(tmp_path: Path) -> None:
-    _, cut, *_ = steps(simulate(tmp_path, cell("async", "flush-pending")))
+    _, cut, *_ = steps(simulate(tmp_path, make_test_case("async", "flush-pending")))
     assert (cut.fault, cut.targets) == ("power-cut", ("n2", "n3"))
 
 
 def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> None:
-    (tried,) = (each for each in simulate(tmp_path, cell("sync", "flush-pending")).premises if each.waited_s)
+    (tried,) = (
+        each
+        for each in simulate(tmp_path, make_test_case("sync", "flush-pending")).preconditions
+        if each.waited_s
+    )
     assert tried.gave_up_s is not None
 
 
@@ -215,7 +221,9 @@ def test_the_contract_decides_which_failures_apply(
     mode: str, cluster: dict[str, Any], ruled_out: str
 ) -> None:
     names = ("primary-destroyed", "primary-isolated", "replica-lags", "primary-paused", "logs-diverge")
-    assert [name for name in names if cell(mode, name, **cluster).does_not_apply] == ruled_out.split()
+    assert [
+        name for name in names if make_test_case(mode, name, **cluster).does_not_apply
+    ] == ruled_out.split()
 
 
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
@@ -227,16 +235,16 @@ def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scen
 
 
 def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_judged_again(tmp_path: Path) -> None:
-    scenario = cell("quorum", "primary-paused", failover="manual")
+    scenario = make_test_case("quorum", "primary-paused", failover="manual")
     faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
-    assert result.headline.startswith("a premise was missed: no successor of n1 acknowledged a write")
-    assert run_analysis.analyse(Recording(tmp_path)).premises == result.premises
+    assert result.headline.startswith("a precondition was missed: no successor of n1 acknowledged a write")
+    assert run_analysis.analyse(Recording(tmp_path)).preconditions == result.preconditions
 
 
 def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:
-    scenario = replace(cell("quorum", "disk-fills"), rate=30, workload_options={})
+    scenario = replace(make_test_case("quorum", "disk-fills"), rate=30, workload_options={})
     full, kill = scenario.faults
     faults = replace(full, options={"free_kb": 100_000}), kill
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
@@ -245,14 +253,16 @@ def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: P
 
 
 def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
-    cut, kill = steps(simulate(tmp_path, cell("quorum", "logs-diverge", lease_ms=1400, election_ms=1500)))
+    cut, kill = steps(
+        simulate(tmp_path, make_test_case("quorum", "logs-diverge", lease_ms=1400, election_ms=1500))
+    )
     _, second, third = (each for each in Recording(tmp_path).reports.events if isinstance(each, Elected))
     assert cut.targets == ("n1",) != kill.targets == (second.node,)
     assert cut.injected_ns < second.at_ns < kill.injected_ns < third.at_ns < cut.healing_ns
 
 
 def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_write(tmp_path: Path) -> None:
-    result = simulate(tmp_path, cell("quorum", "primary-paused", lease_ms=2000, election_ms=2100))
+    result = simulate(tmp_path, make_test_case("quorum", "primary-paused", lease_ms=2000, election_ms=2100))
     (pause,) = steps(result)
     assert (pause.targets, pause.detail, result.failovers) == (("n1",), "", 1)
     assert pause.healing_ns - pause.injected_ns > 2 * SECOND
@@ -260,7 +270,7 @@ def test_a_paused_primary_wakes_only_after_its_successor_has_acknowledged_a_writ
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path: Path, fault: str) -> None:
-    scenario = cell("quorum", "primary-destroyed", failover="manual")
+    scenario = make_test_case("quorum", "primary-destroyed", failover="manual")
     *loss, promotion = scenario.faults
     away = FaultStep(fault=fault, target="n3", at_s=promotion.at_s - 0.1, for_s=0.2)
     faults = (*loss, away, replace(promotion, wait_s=2))
@@ -273,14 +283,14 @@ def test_the_operator_waits_while_a_replica_with_a_disk_does_not_answer(tmp_path
 def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
     tmp_path: Path, target: str
 ) -> None:
-    scenario = cell("quorum", "replica-lags", failover="manual")
+    scenario = make_test_case("quorum", "replica-lags", failover="manual")
     *before, promotion = scenario.faults
     assert promotion.target == "most-advanced"
     result = simulate(tmp_path, replace(scenario, faults=(*before, replace(promotion, target=target))))
     lagging, *_, promoted = steps(result)
     careless = target == "least-advanced"
     assert (promoted.targets == lagging.targets, result.lost > 0) == (careless, careless)
-    assert ("clause operator_promoted_non_holder" in stories(result)) is careless
+    assert ("clause operator_promoted_non_holder" in explanations(result)) is careless
 
 
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
@@ -288,31 +298,33 @@ def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
 def test_a_failure_outlasts_the_timeout_after_which_the_primary_goes_on_alone(
     tmp_path: Path, fault_scenario: str, after_ms: int
 ) -> None:
-    scenario = cell("semi_sync", fault_scenario, failover="manual", degrade_after_ms=after_ms)
+    scenario = make_test_case("semi_sync", fault_scenario, failover="manual", degrade_after_ms=after_ms)
     result = simulate(tmp_path, replace(scenario, rate=10))
     assert result.lost == result.permitted > 0
 
 
 def test_a_divergent_log_that_is_kept_is_found(tmp_path: Path) -> None:
-    scenario = replace(cell("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
+    scenario = replace(make_test_case("async", "logs-diverge", bug="divergent-suffix-kept"), rate=200)
     assert lifecycle.perform(Recording(tmp_path, scenario)).verdict is Verdict.FAILED
 
 
 def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) -> None:
-    scenario = cell("quorum", "primary-destroyed", failover="manual")
+    scenario = make_test_case("quorum", "primary-destroyed", failover="manual")
     result = simulate(tmp_path, replace(scenario, faults=scenario.faults[:-1], recovery_s=2))
-    assert result.episodes[-1].compared and result.failovers == 1
+    assert result.injections[-1].compared and result.failovers == 1
 
 
 @pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
 def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
     for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe"}:
-        plan = cell(mode, fault_scenario).faults
+        plan = make_test_case(mode, fault_scenario).faults
         claims = [each.that for step in plan for each in (*step.before, *step.during)]
-        later = claims[claims.index(Claim.WRITING) :]
-        assert len(plan) == 1 or {Claim.TRIED, Claim.ACKNOWLEDGED, Claim.SUCCESSOR} & set(later), (
-            fault_scenario
-        )
+        later = claims[claims.index(PreconditionKind.WRITING) :]
+        assert len(plan) == 1 or {
+            PreconditionKind.TRIED,
+            PreconditionKind.ACKNOWLEDGED,
+            PreconditionKind.SUCCESSOR,
+        } & set(later), fault_scenario
 
 
 @pytest.mark.parametrize(
@@ -324,4 +336,4 @@ def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(
     ],
 )
 def test_a_fault_is_described_in_plain_words(tmp_path: Path, fault_scenario: str, detail: str) -> None:
-    assert steps(simulate(tmp_path, cell("async", fault_scenario)))[0].detail == detail
+    assert steps(simulate(tmp_path, make_test_case("async", fault_scenario)))[0].detail == detail

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import step_preconditions
-from harness.api import Episode, Mode, Role, StatusSample
+from harness.api import Injection, Mode, Role, StatusSample
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.record.summary import summarise
@@ -17,22 +17,22 @@ from harness.run import lifecycle
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.maintenance import PLANNED_WORK
 from harness.scenario.builtin.matrix import MatrixColumn
-from harness.scenario.scenario import Claim, Premise, Scenario
+from harness.scenario.scenario import Precondition, PreconditionKind, Scenario
 from harness.verdict import Verdict
 from tests.support.effort import sample
 
 
-def cell(fault_scenario: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
+def make_test_case(fault_scenario: str, mode: str = "quorum", nodes: int = 3, **settings: Any) -> Scenario:
     cluster = Scenario(
         name="x", mode=Mode(mode), nodes=nodes, backend="sim", rate=30, time_limit_s=4, settings=settings
     )
     return matrix.scenario(cluster, MatrixColumn(fault_scenario), seed=1)
 
 
-def simulate(folder: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
-    result = lifecycle.perform(Recording(folder, scenario))
+def simulate(directory: Path, scenario: Scenario, verdict: Verdict = Verdict.PASSED) -> RunResult:
+    result = lifecycle.perform(Recording(directory, scenario))
     assert result.verdict is verdict, result.headline
-    return replace(result, episodes=sorted(result.episodes, key=lambda each: each.id))
+    return replace(result, injections=sorted(result.injections, key=lambda each: each.id))
 
 
 CLUSTERS = [
@@ -52,7 +52,7 @@ CLUSTERS = [
 def test_each_failure_concludes_on_other_clusters(
     tmp_path: Path, fault_scenario: str, mode: str, nodes: int, failover: str
 ) -> None:
-    scenario = cell(fault_scenario, mode, nodes, failover=failover)
+    scenario = make_test_case(fault_scenario, mode, nodes, failover=failover)
     if fault_scenario == "stale-node-returns" and mode != "async" and (nodes == 2 or failover == "witness"):
         assert scenario.does_not_apply
     else:
@@ -60,11 +60,11 @@ def test_each_failure_concludes_on_other_clusters(
 
 
 def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) -> None:
-    result = simulate(tmp_path, cell("switchover", "async"))
-    lag, switchover = result.episodes
+    result = simulate(tmp_path, make_test_case("switchover", "async"))
+    lag, switchover = result.injections
     assert lag.targets == switchover.targets == ("n2",)
     assert (result.lost, result.failovers) == (0, 0)
-    assert summarise(result, folder=None).only_planned_work
+    assert summarise(result, directory=None).only_planned_work
 
 
 def test_a_system_without_a_way_is_offered_no_switchover() -> None:
@@ -74,23 +74,25 @@ def test_a_system_without_a_way_is_offered_no_switchover() -> None:
 
 @pytest.mark.parametrize("order", ["n1", "n2 n3 n1"])
 def test_a_rolling_restart_takes_one_node_at_a_time_and_the_primary_last(tmp_path: Path, order: str) -> None:
-    result = simulate(tmp_path, cell("rolling-restart", "async", len(order.split())))
-    stops = [each for each in result.episodes if each.fault == "stop"]
+    result = simulate(tmp_path, make_test_case("rolling-restart", "async", len(order.split())))
+    stops = [each for each in result.injections if each.fault == "stop"]
     assert [node for each in stops for node in each.targets] == order.split()
     assert all(one.until_ns < other.from_ns for one, other in pairwise(stops))
 
 
 def test_the_stale_node_is_alone_beyond_its_time_outs(tmp_path: Path) -> None:
-    result = simulate(tmp_path, cell("stale-node-returns", lease_ms=3000, election_ms=3100))
-    old, rest, _ = result.episodes
+    result = simulate(tmp_path, make_test_case("stale-node-returns", lease_ms=3000, election_ms=3100))
+    old, rest, _ = result.injections
     assert (old.targets, rest.targets) == (("n1",), ("n2", "n3"))
     assert rest.injected_ns < old.healing_ns < rest.healing_ns - 3.1e9
-    assert not summarise(result, folder=None).only_planned_work
+    assert not summarise(result, directory=None).only_planned_work
 
 
 def test_the_report_says_that_the_operator_waited_for_the_old_primary(tmp_path: Path) -> None:
-    result = simulate(tmp_path, cell("replica-rebuilt", "semi_sync", failover="manual"))
-    assert summary_text.left_out(summarise(result, folder=None)) == "the operator waited for the old primary"
+    result = simulate(tmp_path, make_test_case("replica-rebuilt", "semi_sync", failover="manual"))
+    assert (
+        summary_text.left_out(summarise(result, directory=None)) == "the operator waited for the old primary"
+    )
 
 
 @pytest.mark.parametrize("failover", ["manual", "automatic"])
@@ -103,7 +105,7 @@ def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
 
 
 def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path) -> None:
-    scenario = cell("replica-rebuilt")
+    scenario = make_test_case("replica-rebuilt")
     wipe, throttle, kill = scenario.faults
     assert throttle.otherwise is None, "machines that can't throttle must skip the failure"
     kill = replace(kill, before=(replace(kill.before[0], seconds=1),))
@@ -114,24 +116,24 @@ def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path)
 @pytest.mark.parametrize(
     ("claim", "answer", "until_s", "met"),
     [
-        (Claim.RAN, {}, 14, False),  # its start took ten seconds
-        (Claim.RAN, {}, 16, True),
-        (Claim.RAN, {"role": None}, 16, False),
-        (Claim.RAN, {"role": None}, 21, True),
-        (Claim.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
-        (Claim.CAUGHT_UP, {}, 12, False),
-        (Claim.REBUILDING, {"offset": 0}, 12, True),
-        (Claim.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
-        (Claim.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
+        (PreconditionKind.RAN, {}, 14, False),  # its start took ten seconds
+        (PreconditionKind.RAN, {}, 16, True),
+        (PreconditionKind.RAN, {"role": None}, 16, False),
+        (PreconditionKind.RAN, {"role": None}, 21, True),
+        (PreconditionKind.CAUGHT_UP, {"offset": 9, "lag_s": 11}, 12, False),
+        (PreconditionKind.CAUGHT_UP, {}, 12, False),
+        (PreconditionKind.REBUILDING, {"offset": 0}, 12, True),
+        (PreconditionKind.REBUILDING, {"offset": 0, "needs_operator": True}, 12, False),
+        (PreconditionKind.CAUGHT_UP, {"offset": 99, "lag_s": 0.3}, 12, True),
     ],
 )
 def test_a_restart_counts_by_what_the_node_answers(
-    claim: Claim, answer: dict[str, Any], until_s: int, met: bool
+    claim: PreconditionKind, answer: dict[str, Any], until_s: int, met: bool
 ) -> None:
-    down = Episode(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
+    down = Injection(id=0, name="old", fault="stop", targets=("n2",), from_ns=1, injected_ns=2, until_ns=3)
     before = StatusSample(at_ns=0, node="n2", role=Role.REPLICA, offset=9)
     observed = step_preconditions.Observed(
         [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
     )
-    premise = Premise(claim, of="old", after="old", seconds=5)
-    assert step_preconditions.establish(premise, down, observed, until_s * 10**9, during=True).met is met
+    precondition = Precondition(claim, of="old", after="old", seconds=5)
+    assert step_preconditions.establish(precondition, down, observed, until_s * 10**9, during=True).met is met

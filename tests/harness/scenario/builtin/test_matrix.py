@@ -1,4 +1,4 @@
-"""Which cells a plan has: stable under its seed, extended by `full`, narrowed down by the options."""
+"""Which test cases a plan has: stable under its seed, extended by `full`, narrowed down by the options."""
 
 from typing import Any
 
@@ -20,7 +20,7 @@ from harness.verify.verification import Verification
 from harness.verify.verify_run import VerifyRun
 from tests.support.fakes.batch import batch
 
-TEXTBOOK = {
+EXAMPLE = {
     "async-tail.yaml": "{name: async-tail, mode: async, expect: {loss: shown}, seed: 5}",
     "quorum-minority.yaml": "{name: quorum-minority, mode: quorum, expect: {loss: none}}",
 }
@@ -29,11 +29,11 @@ ASYNC, SYNC = (Mode.ASYNC,), (Mode.SYNC,)
 
 
 @pytest.fixture(autouse=True)
-def _textbook(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(matrix, "textbook_texts", lambda system: TEXTBOOK.items())
+def _example(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(matrix, "example_texts", lambda system: EXAMPLE.items())
 
 
-def cells(**plan: Any) -> dict[str, VerifyRun]:
+def make_test_cases(**plan: Any) -> dict[str, VerifyRun]:
     return {run.name: run for run in Verification(Plan(**plan)).runs}
 
 
@@ -41,8 +41,8 @@ def not_applicable(suite: Verification) -> tuple[str, ...]:
     return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not applicable"]
 
 
-def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -> None:
-    found = cells()
+def test_by_default_every_mode_meets_every_failure_and_no_example_case_runs() -> None:
+    found = make_test_cases()
     assert [name for name, run in found.items() if run.fault in usual(FAULT_SCENARIOS)] == [
         f"{mode}-{fault_scenario}" for mode in Mode for fault_scenario in usual(FAULT_SCENARIOS)
     ]
@@ -50,14 +50,14 @@ def test_by_default_every_mode_meets_every_failure_and_no_textbook_case_runs() -
     assert "async-tail" not in found
 
 
-def test_the_same_seed_gives_the_same_cells_and_another_gives_others() -> None:
-    one, same, other = (cells(seed=seed, modes=SYNC, full=True) for seed in (3, 3, 4))
+def test_the_same_seed_gives_the_same_test_cases_and_another_gives_others() -> None:
+    one, same, other = (make_test_cases(seed=seed, modes=SYNC, full=True) for seed in (3, 3, 4))
     assert one == same
     assert all(one[name].scenario.seed != other[name].scenario.seed for name in one)
 
 
-def test_the_cells_of_a_column_share_their_seed() -> None:
-    found = cells(fault_scenarios=("primary-destroyed", "none"), faults=("kill:all",)).values()
+def test_the_test_cases_of_a_column_share_their_seed() -> None:
+    found = make_test_cases(fault_scenarios=("primary-destroyed", "none"), faults=("kill:all",)).values()
     assert (
         len({(run.fault, run.scenario.seed) for run in found})
         == len({run.scenario.seed for run in found})
@@ -65,9 +65,9 @@ def test_the_cells_of_a_column_share_their_seed() -> None:
     )
 
 
-def test_a_cell_is_the_same_however_it_was_chosen() -> None:
-    every = cells(modes=SYNC, full=True)
-    chosen = cells(modes=(*ASYNC, *SYNC), fault_scenarios=("replica-lags",), faults=("kill:all",))
+def test_a_test_case_is_the_same_however_it_was_chosen() -> None:
+    every = make_test_cases(modes=SYNC, full=True)
+    chosen = make_test_cases(modes=(*ASYNC, *SYNC), fault_scenarios=("replica-lags",), faults=("kill:all",))
     assert all(chosen[name] == every[name] for name in ("sync-replica-lags", "sync-kill-all"))
     assert (every["sync-kill-all"].fault, every["sync-kill-all"].variant) == ("kill", "all")
 
@@ -79,7 +79,7 @@ def test_seeds_are_stable_across_versions() -> None:
 
 
 def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes() -> None:
-    found = cells(modes=ASYNC, full=True)
+    found = make_test_cases(modes=ASYNC, full=True)
     singles = ("partition", "kill", "pause", "power-cut", "disk-loss")
     assert [(run.fault, run.variant) for run in found.values()] == [
         *((fault_scenario, "") for fault_scenario in usual(FAULT_SCENARIOS)),
@@ -108,7 +108,9 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
         ({"scenarios": (OWN,), "examples": ("async-tail",)}, "mine async-tail"),
     ],
 )
-def test_named_failures_and_faults_replace_the_default_cells(plan: dict[str, Any], expected: str) -> None:
+def test_named_failures_and_faults_replace_the_default_test_cases(
+    plan: dict[str, Any], expected: str
+) -> None:
     assert [run.name for run in Verification(Plan(**plan)).runs] == expected.split()
 
 
@@ -142,8 +144,8 @@ def test_a_plan_that_cannot_run_is_refused(plan: Plan, message: str) -> None:
         Verification(plan)
 
 
-def test_expect_no_loss_applies_to_every_cell() -> None:
-    found = cells(modes=ASYNC, full=True, expect_no_loss=True).values()
+def test_expect_no_loss_applies_to_every_test_case() -> None:
+    found = make_test_cases(modes=ASYNC, full=True, expect_no_loss=True).values()
     assert {tuple(run.scenario.expect.items()) for run in found} == {(("loss", "none"),)}
 
 
@@ -151,25 +153,25 @@ def test_expect_no_loss_applies_to_every_cell() -> None:
 def test_every_fault_begins_after_a_calm_start_and_is_over_before_the_clients_stop(
     time_limit_s: float,
 ) -> None:
-    for run in cells(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
+    for run in make_test_cases(modes=(Mode.QUORUM,), full=True, time_limit_s=time_limit_s).values():
         for step in run.scenario.faults:
             assert time_limit_s / 4 <= step.at_s <= step.at_s + (step.for_s or 0) < run.scenario.time_limit_s
 
 
 def test_the_fields_of_a_plan_reach_its_scenarios() -> None:
     plan = {"nodes": 5, "system": "postgresql", "time_limit_s": 3.0}
-    (run,) = cells(modes=SYNC, faults=("kill:all",), backends=("ssh",), **plan).values()
+    (run,) = make_test_cases(modes=SYNC, faults=("kill:all",), backends=("ssh",), **plan).values()
     assert {name: getattr(run.scenario, name) for name in plan} == plan
     assert run.scenario.backend == "ssh"
 
 
 def test_a_user_scenario_runs_alone_and_unchanged() -> None:
-    (run,) = cells(scenarios=(OWN,)).values()
+    (run,) = make_test_cases(scenarios=(OWN,)).values()
     assert run.scenario == OWN and (run.name, run.title, run.fault) == ("mine", "mine", None)
 
 
-def test_each_cell_is_the_same_on_each_kind_of_machines() -> None:
-    found = cells(
+def test_each_test_case_is_the_same_on_each_kind_of_machines() -> None:
+    found = make_test_cases(
         scenarios=(OWN,), fault_scenarios=("primary-destroyed",), modes=SYNC, backends=("sim", "local")
     )
     assert list(found) == [
@@ -234,17 +236,17 @@ def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() 
 def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
     suite = Verification(Plan(system="etcd", full=True))
     assert {(run.scenario.mode, run.skipped) for run in suite.runs} == {(Mode.QUORUM, None)}
-    assert all(run.fault for run in suite.runs), "the textbook is the store's"
+    assert all(run.fault for run in suite.runs), "the example is the store's"
     assert {line.partition(":")[0] for line in not_applicable(suite)} == set(Mode) - {Mode.QUORUM}
 
 
 def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None:
-    lacking, offered = cells(
+    lacking, offered = make_test_cases(
         system="etcd", modes=(Mode.SYNC, Mode.QUORUM), fault_scenarios=("none",)
     ).values()
     assert "quorum" in lacking.skipped and offered.skipped is None
     with pytest.raises(ScenarioError, match="quorum"):
-        cells(system="etcd", modes=SYNC)
+        make_test_cases(system="etcd", modes=SYNC)
 
 
 def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:

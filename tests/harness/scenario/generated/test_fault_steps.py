@@ -105,8 +105,8 @@ def test_a_chain_promotes_the_most_advanced_replica_only_after_a_primary_crash()
 @pytest.mark.slow
 def test_in_some_chain_the_former_primary_leads_again(tmp_path: Path) -> None:
     def leads_again(generated: Scenario) -> bool:
-        (folder := tmp_path / generated.name).mkdir()
-        lifecycle.perform(recording := Recording(folder, generated))
+        (directory := tmp_path / generated.name).mkdir()
+        lifecycle.perform(recording := Recording(directory, generated))
         elected = (event.node for event in recording.reports.events if isinstance(event, Elected))
         primaries = [node for node, _ in itertools.groupby(elected)]
         return len(primaries) > 3 and primaries[0] == primaries[2]

@@ -1,4 +1,4 @@
-"""Which files of a folder are the system's, and where a file's blocks are."""
+"""Which files of a directory are the system's, and where a file's blocks are."""
 
 import os
 from pathlib import Path

@@ -42,7 +42,7 @@ def test_special_files_are_not_copied(root: Path) -> None:
         (log / name).write_text(name)
         (log / name).chmod(mode)
     (log / "link").symlink_to(root.parent / "secret")
-    (log / "folder").symlink_to(root.parent)
+    (log / "directory").symlink_to(root.parent)
     (log / "deep").mkdir()
     (log / "deep" / "file").write_text("deep")
     os.mkfifo(log / "pipe")
@@ -87,7 +87,7 @@ def test_a_link_that_appears_after_the_listing_is_not_followed(root: Path, repla
 
 
 @pytest.mark.parametrize("aim", ["/outside", "../../../outside"])
-def test_no_file_is_written_outside_the_target_folder(root: Path, aim: str) -> None:
+def test_no_file_is_written_outside_the_target_directory(root: Path, aim: str) -> None:
     (root.parent / "outside").mkdir()
     (root / "var" / "log" / "aside").symlink_to(aim)
     (root.parent / "new").write_text("new")

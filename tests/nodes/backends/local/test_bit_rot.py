@@ -21,8 +21,8 @@ durable = os.open(home + "/below/durable", os.O_RDWR | os.O_CREAT)
 os.posix_fallocate(durable, 0, 1 << 20)
 os.pwrite(durable, b"x" * 5000, 0)
 os.fsync(durable)
-for folder in (home, home + "/below"):
-    os.fsync(os.open(folder, os.O_RDONLY))
+for directory in (home, home + "/below"):
+    os.fsync(os.open(directory, os.O_RDONLY))
 with open(home + "/unflushed", "wb") as unflushed:
     unflushed.write(b"y" * 50000)
 """
@@ -77,22 +77,22 @@ for name in ("compacted", "rewritten", "replaced", "stays"):
 class Compacts:
     """Draws each file in turn; the system compacts its log between the look at its files and the draw."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._draws = 0
 
     def below(self, limit: int) -> int:
         self._draws += 1
         match self._draws:
             case 1:
-                (self._folder / "compacted").unlink()
+                (self._directory / "compacted").unlink()
                 return 0
             case 3:
-                (self._folder / "new").write_bytes(b"z" * 4096)
-                (self._folder / "new").rename(self._folder / "replaced")
+                (self._directory / "new").write_bytes(b"z" * 4096)
+                (self._directory / "new").rename(self._directory / "replaced")
                 return 0
             case 5:
-                with (self._folder / "rewritten").open("r+b") as file:
+                with (self._directory / "rewritten").open("r+b") as file:
                     file.write(b"w" * 4096)
                 return 0
         return limit - 1
@@ -103,12 +103,12 @@ async def rots_while_files_change(cluster: LocalCluster) -> None:
     assert isinstance(n1, LocalMachine)
     done = await n1.run(["python3", "-c", FILES])
     assert done.returncode == 0, done.stderr
-    folder = Path(f"{n1.service.root()}{n1.directory}")
+    directory = Path(f"{n1.service.root()}{n1.directory}")
     with n1.service.disk.raw() as blocks:
-        assert rot(folder, blocks, 1, Compacts(folder).below) == 1
-    assert (folder / "rewritten").read_bytes() == b"w" * 4096
-    assert (folder / "replaced").read_bytes() == b"z" * 4096
-    assert len(different((folder / "stays").read_bytes(), b"z")) == 1
+        assert rot(directory, blocks, 1, Compacts(directory).below) == 1
+    assert (directory / "rewritten").read_bytes() == b"w" * 4096
+    assert (directory / "replaced").read_bytes() == b"z" * 4096
+    assert len(different((directory / "stays").read_bytes(), b"z")) == 1
 
 
 def test_a_bit_flips_in_a_file_that_stays_while_others_are_compacted(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.api.capabilities import Point
-from harness.api.machine import Death
+from harness.api.machine import UnexpectedExit
 from nodes.backends.local import LocalCluster
 from nodes.backends.local.machine import LocalMachine
 from tests.support.backends.local_cluster import Lines, on_cluster
@@ -84,7 +84,7 @@ class Pair:
             writer.close()
 
 
-async def each_point(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def each_point(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     pair = Pair(cluster)
     n1 = pair.n1
     assert isinstance(n1, LocalMachine)
@@ -108,14 +108,14 @@ async def each_point(cluster: LocalCluster, deaths: list[Death]) -> None:
             there = begun - (point is Point.SEND)
             await pair.got.wait_for(f"got {there}".encode())
             assert f"got {there + 1}".encode() not in pair.got.seen
-    assert deaths == [], deaths
+    assert unexpected_exits == [], unexpected_exits
 
 
 def test_processes_die_exactly_at_the_crash_point(tmp_path: Path) -> None:
     on_cluster(each_point, tmp_path, machines=2)
 
 
-async def miss_the_step(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def miss_the_step(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     pair = Pair(cluster)
     await pair.start()
     assert await pair.n1.crash_at(Point.FLUSH, count=1, power=False, within_s=0.3) == frozenset()
@@ -130,15 +130,15 @@ async def miss_the_step(cluster: LocalCluster, deaths: list[Death]) -> None:
     assert await trap == ran
     await client
     assert await pair.n1.alive() == frozenset()
-    assert deaths == []
+    assert unexpected_exits == []
     await pair.start()
     await pair.n1.crash_at(Point.FLUSH, count=1, power=False, within_s=0.1)
     await pair.n1.run(["pkill", "-KILL", "python3"])
-    await asyncio.wait_for(_wait_for_death(deaths), 20)
+    await asyncio.wait_for(_wait_for_unexpected_exit(unexpected_exits), 20)
 
 
-async def _wait_for_death(deaths: list[Death]) -> None:
-    while not deaths:
+async def _wait_for_unexpected_exit(unexpected_exits: list[UnexpectedExit]) -> None:
+    while not unexpected_exits:
         await asyncio.sleep(0.005)
 
 

@@ -14,7 +14,7 @@ from faults.disk import DiskFull, DiskLoss, FlushError, FlushStall, LyingFlush, 
 from faults.power import PowerCut
 from faults.process import Kill
 from harness.api import DiskFault, FaultyDisk, Killable, Machine, NodeError, NodeStatus, Role
-from harness.run.fault_coordinator import RunWorld
+from harness.run.fault_coordinator import FaultCoordinator
 from nodes.backends.local import LocalCluster
 from tests.support.backends.disk_conformance import (
     CHECKS,
@@ -95,7 +95,7 @@ def test_a_flush_error_spares_background_writes_and_the_blocks_of_the_file_syste
 
 
 async def direct(cluster: LocalCluster) -> None:
-    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    world, machine = FaultCoordinator(cluster=cluster, system=Appender()), cluster.machines["n1"]
     for way in ("direct-fdatasync", "direct-dsync", "direct-fsync"):
         await say(machine, NO_OWN_FLUSH)
         writer, fault, kept = await Writer(machine).start(), FlushError({}), "a"
@@ -108,9 +108,11 @@ async def direct(cluster: LocalCluster) -> None:
                 break
             kept = letter
         assert answer == "Input/output error", way
-        proofs = (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
-        assert all(proof.shown for proof in proofs), proofs
-        assert any("mounted again" in proof.what for proof in proofs) == (way == "direct-fsync"), proofs
+        evidence_items = (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(evidence.shown for evidence in evidence_items), evidence_items
+        assert any("mounted again" in evidence.what for evidence in evidence_items) == (
+            way == "direct-fsync"
+        ), evidence_items
         assert await say(machine, "head -qc1 log other") == kept + letter, way
         await machine.wipe()
 
@@ -167,7 +169,7 @@ def test_a_nearly_full_disk_leaves_that_room_and_takes_none_on_the_host(tmp_path
 
 
 async def cut_after_direct_write(cluster: LocalCluster, cut: PowerCut, says: str) -> str:
-    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    world, machine = FaultCoordinator(cluster=cluster, system=Appender()), cluster.machines["n1"]
     await say(
         machine, f"{NO_OWN_FLUSH}; {write('a', block=0)}; {write('b', block=0, flush=False)} oflag=direct"
     )
@@ -208,7 +210,7 @@ class Appender(StubSystem):
 
 
 async def crashes(cluster: LocalCluster) -> None:
-    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    world, machine = FaultCoordinator(cluster=cluster, system=Appender()), cluster.machines["n1"]
     await world.system.start(machine)
     kinds = (
         (FlushError, {}),
@@ -220,12 +222,12 @@ async def crashes(cluster: LocalCluster) -> None:
     orders = list(itertools.product(kinds, (PowerCut, DiskLoss, Kill), (1, -1)))
     for (kind, options), crash, order in size(orders[::5], orders):
         faults = [kind(options), crash({})]
-        proofs = [proof for fault in faults for proof in await fault.inject(world, ("n1",))]
+        evidence_items = [evidence for fault in faults for evidence in await fault.inject(world, ("n1",))]
         for fault in faults[::order]:
-            proofs += (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
-        assert all(proof.shown for proof in proofs), proofs
+            evidence_items += (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(evidence.shown for evidence in evidence_items), evidence_items
         probe = await machine.probe_disk()
-        assert (probe.error, probe.full, probe.durable) == ("", False, True), proofs
+        assert (probe.error, probe.full, probe.durable) == ("", False, True), evidence_items
         assert await machine.alive()
 
 
@@ -251,7 +253,7 @@ class SlowToExit(StubSystem):
 
 async def exits_late(cluster: LocalCluster) -> None:
     machine = cluster.machines["n1"]
-    world, fault = RunWorld(cluster=cluster, system=SlowToExit(machine)), FlushError({})
+    world, fault = FaultCoordinator(cluster=cluster, system=SlowToExit(machine)), FlushError({})
     await world.system.start(machine)
     await fault.inject(world, ("n1",))
     await until_struck(machine, DiskFault.FLUSH_ERROR)
@@ -263,7 +265,7 @@ def test_the_heal_restarts_a_server_that_is_still_exiting_after_the_error(tmp_pa
 
 
 async def cut_short(cluster: LocalCluster) -> None:
-    world, machine = RunWorld(cluster=cluster, system=Appender()), cluster.machines["n1"]
+    world, machine = FaultCoordinator(cluster=cluster, system=Appender()), cluster.machines["n1"]
     await world.system.start(machine)
     fault = SlowDisk({"delay_ms": 9000})
     injection = asyncio.create_task(fault.inject(world, ("n1",)))
@@ -272,8 +274,8 @@ async def cut_short(cluster: LocalCluster) -> None:
     )
     await machine.cut_power()
     assert await injection == ()
-    (proof,) = await fault.evidence(world, ("n1",))
-    assert proof.shown, proof
+    (evidence,) = await fault.evidence(world, ("n1",))
+    assert evidence.shown, evidence
 
 
 def test_a_slow_disk_has_evidence_though_a_power_cut_ends_its_probe(tmp_path: Path) -> None:

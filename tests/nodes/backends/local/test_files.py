@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.errors import FolderError
+from harness.errors import DirectoryError
 from nodes.backends.local import LocalCluster
 from tests.support.backends.local_cluster import on_cluster
 from tests.support.backends.machine_checks import raises_node_error
@@ -46,13 +46,13 @@ async def get_to_full(cluster: LocalCluster) -> None:
     for source, target in (("/run/tree/big", full / "big"), ("/run/tree", full / "tree")):
         try:
             await n1.get(source, target)
-        except FolderError as error:
+        except DirectoryError as error:
             assert str(error).startswith(f"{full}/") and "No space left on device" in str(error), error
         else:
             raise AssertionError("it can't have fitted")
     assert not list(full.rglob("big")), "half a file was left"
-    await raises_node_error(n1.get("/dev/zero", full / "zero"), "is neither a file nor a folder")
+    await raises_node_error(n1.get("/dev/zero", full / "zero"), "is neither a file nor a directory")
 
 
-def test_a_file_that_does_not_fit_into_the_results_folder_is_reported_as_such(tmp_path: Path) -> None:
+def test_a_file_that_does_not_fit_into_the_results_directory_is_reported_as_such(tmp_path: Path) -> None:
     on_cluster(get_to_full, tmp_path / "run", machines=1, env={**os.environ, "SCRATCH": str(tmp_path)})

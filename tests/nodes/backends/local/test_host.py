@@ -71,13 +71,13 @@ from nodes.agent.linux import programs
 from nodes.backends.local import LocalCluster, LocalBackend
 LocalBackend.enter()
 programs.search_path = lambda: "/nowhere"
-cluster = LocalCluster(ClusterConfig(names=("n1",), folder=Path(sys.argv[1])))
+cluster = LocalCluster(ClusterConfig(names=("n1",), directory=Path(sys.argv[1])))
 print(type(cluster.machines["n1"].service.disk).__name__, cluster.missing["PowerControl"])
 """
 
 
 @pytest.mark.needs("power cuts")
-def test_without_mkfs_machines_have_plain_folders_and_say_why(tmp_path: Path) -> None:
+def test_without_mkfs_machines_have_plain_directories_and_say_why(tmp_path: Path) -> None:
     command = [sys.executable, "-c", NO_MKFS, str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.stdout.startswith("DirectoryDisk mkfs.ext4 is not installed: apt-get install e2fsprogs"), done

@@ -55,30 +55,30 @@ from harness.api.machine import ClusterConfig
 from nodes.backends.local import LocalCluster, LocalBackend
 LocalBackend.enter()
 
-def left(folder):
-    return [name for _, name in socket.if_nameindex() if name != "lo"], os.path.exists(folder / "machines")
+def left(directory):
+    return [name for _, name in socket.if_nameindex() if name != "lo"], os.path.exists(directory / "machines")
 
 async def main():
-    folder = Path(sys.argv[1])
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=folder))
+    directory = Path(sys.argv[1])
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=directory))
     await cluster.down()
     for _ in range(2):
-        cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=folder))
+        cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=directory))
         await cluster.up()
         assert await cluster.reach("n1", "n2", timeout_s=10)
         await cluster.down()
         await cluster.down()
-        assert left(folder) == ([], False), left(folder)
-    # A machine that can't start: its part of the folder is a file.
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=folder))
-    (folder / "machines").mkdir(exist_ok=True)
-    (folder / "machines" / "n2").write_text("in the way")
+        assert left(directory) == ([], False), left(directory)
+    # A machine that can't start: its part of the directory is a file.
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=directory))
+    (directory / "machines").mkdir(exist_ok=True)
+    (directory / "machines" / "n2").write_text("in the way")
     try:
         await cluster.up()
     except AckedError as error:
         print(type(error).__name__, str(error).split(":")[0])
     await cluster.down()
-    assert (left(folder)[0], os.listdir(folder / "machines")) == ([], ["n2"]), "only the stranger's file stays"
+    assert (left(directory)[0], os.listdir(directory / "machines")) == ([], ["n2"]), "only the stranger's file stays"
 asyncio.run(main())
 """
 
@@ -87,7 +87,7 @@ def test_down_removes_everything_also_twice_and_after_half_an_up(tmp_path: Path)
     done = subprocess.run(
         [sys.executable, "-c", TWICE, str(tmp_path)], capture_output=True, text=True, timeout=60, check=False
     )
-    assert (done.returncode, done.stdout) == (0, "FolderError no disk for n2\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "DirectoryError no disk for n2\n"), done.stderr
 
 
 WRONG = """
@@ -100,14 +100,14 @@ if sys.argv[1] == "entered":
     LocalBackend.enter()
 names = {"names": (CLIENTS,), "many": tuple(f"n{i}" for i in range(254))}.get(sys.argv[2], ("n1",))
 try:
-    LocalCluster(ClusterConfig(names=names, folder=Path(sys.argv[3])))
+    LocalCluster(ClusterConfig(names=names, directory=Path(sys.argv[3])))
 except AckedError as error:
     print(type(error).__name__, error)
 """
 
 
 @pytest.mark.parametrize(
-    ("entered", "names", "folder", "error"),
+    ("entered", "names", "directory", "error"),
     [
         ("not entered", "one", "/tmp/x", "HarnessError LocalBackend.enter() must be called"),
         ("entered", "names", "/tmp/x", "UsageError a cluster has up to 253 machines, none called 'clients'"),
@@ -116,9 +116,9 @@ except AckedError as error:
         ("entered", "one", "/dev/shm/x", "UsageError /dev/shm/x can't be seen on the machines"),
     ],
 )
-def test_an_impossible_cluster_is_refused(entered: str, names: str, folder: str, error: str) -> None:
+def test_an_impossible_cluster_is_refused(entered: str, names: str, directory: str, error: str) -> None:
     done = subprocess.run(
-        [sys.executable, "-c", WRONG, entered, names, folder],
+        [sys.executable, "-c", WRONG, entered, names, directory],
         capture_output=True,
         text=True,
         timeout=60,

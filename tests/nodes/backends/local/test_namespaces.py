@@ -46,7 +46,7 @@ from harness.api.capabilities import PacketFaults
 from nodes.backends.local import LocalCluster, LocalBackend
 LocalBackend.enter()
 async def main():
-    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), folder=Path(sys.argv[2])))
+    cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=Path(sys.argv[2])))
     await cluster.up()
     for machine in cluster.machines.values():
         await machine.start("sleep", ["sh", "-c", "setsid sh -c 'sleep 61; :' {MARK} & sleep 60", "{MARK}"])
@@ -67,7 +67,7 @@ FAULTS = {{"flush error": 0, "full": 0, "slow": 600 * 10**9, "lying flush": 0}}
 WRITE = "cd; while :; do date >>dirty; yes | dd of=log bs=4096 count=9 conv=fsync; done 2>/dev/null"
 async def main():
     names = ("n1", "n2", "n3", "n4", "n5")
-    cluster = LocalCluster(ClusterConfig(names=names, folder=Path(sys.argv[2]), needs=None))
+    cluster = LocalCluster(ClusterConfig(names=names, directory=Path(sys.argv[2]), needs=None))
     await cluster.up()
     for machine, (fault, amount) in zip(cluster.machines.values(), FAULTS.items()):
         await machine.break_disk("k", DiskFault(fault), amount=amount)
@@ -116,7 +116,7 @@ def children(pid: int) -> list[int]:
 
 
 def marked() -> list[int]:
-    """Return all processes of the tests of this file, as the host sees them, by their arguments or folder."""
+    """Return all processes of the tests of this file, as the host sees them, by their arguments or directory."""
     found = []
     for entry in Path("/proc").iterdir():
         with contextlib.suppress(OSError):
@@ -125,9 +125,9 @@ def marked() -> list[int]:
     return found
 
 
-def loop_files(folder: Path) -> list[str]:
+def loop_files(directory: Path) -> list[str]:
     files = Path("/sys/block").glob("loop*/loop/backing_file")
-    return [text for file in files if str(folder) in (text := _read(file))]
+    return [text for file in files if str(directory) in (text := _read(file))]
 
 
 def _read(path: Path) -> str:
@@ -211,7 +211,7 @@ def test_an_ignored_signal_stays_ignored() -> None:
         process.send_signal(signal.SIGHUP)
         process.send_signal(signal.SIGTERM)
         assert process.stdout is not None
-        assert process.stdout.readline() == "got SIGTERM\n", "nohup must keep its promise"
+        assert process.stdout.readline() == "got SIGTERM\n", "nohup must keep its guarantee"
 
 
 def test_ctrl_z_does_not_stop_the_supervisor() -> None:

@@ -42,8 +42,8 @@ def _interpreter() -> list[str] | None:
 @pytest.fixture(scope="module")
 def readable() -> Iterator[Path]:
     """A copy of all that these tests import, where an ordinary user can read it."""
-    with tempfile.TemporaryDirectory(prefix="acked-user-") as folder:
-        path = Path(folder)
+    with tempfile.TemporaryDirectory(prefix="acked-user-") as directory:
+        path = Path(directory)
         path.chmod(0o755)
         for name in _PACKAGES:
             (source,) = importlib.import_module(name).__path__
@@ -54,8 +54,8 @@ def readable() -> Iterator[Path]:
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder that an ordinary user can write to; pytest's own are for the one who started it."""
+def directory() -> Iterator[Path]:
+    """A directory that an ordinary user can write to; pytest's own are for the one who started it."""
     path = Path(tempfile.mkdtemp(prefix="acked-user-"))
     path.chmod(0o777)
     yield path
@@ -73,10 +73,21 @@ def _module(source: Path) -> ModuleType:
 
 @pytest.mark.parametrize(
     "function",
-    ["abilities", "apart", "crashed", "killed", "paused", "wiped", "logged", "keys", "one_way", "impaired"],
+    [
+        "capabilities",
+        "apart",
+        "crashed",
+        "killed",
+        "paused",
+        "wiped",
+        "logged",
+        "keys",
+        "one_way",
+        "impaired",
+    ],
 )
 def test_everything_but_power_cuts_works_for_an_ordinary_user(
-    function: str, readable: Path, folder: Path
+    function: str, readable: Path, directory: Path
 ) -> None:
     command = _interpreter()
     if command is None:
@@ -84,7 +95,7 @@ def test_everything_but_power_cuts_works_for_an_ordinary_user(
     before = host()
     on_cluster(
         getattr(_module(readable / "tests/support/backends/any_user.py"), function),
-        folder / "run",
+        directory / "run",
         machines=5 if function == "apart" else 3,
         command=command,
         env={"PATH": os.environ["PATH"], "PYTHONPATH": str(readable)},

@@ -24,14 +24,14 @@ import os
 home = os.environ["HOME"]
 log = open(f"{home}/log", "wb")
 log.write(b"a" * 4096); log.flush(); os.fsync(log.fileno())
-os.mkdir(f"{home}/folder")
-with open(f"{home}/folder/file", "wb") as file:
+os.mkdir(f"{home}/directory")
+with open(f"{home}/directory/file", "wb") as file:
     file.write(b"b" * 100); file.flush(); os.fsync(file.fileno())
 # Nothing is flushed from here on.
 log.write(b"c" * 4096); log.flush()
 with open(f"{home}/new", "wb") as file:
     file.write(b"d" * 100)
-os.rename(f"{home}/folder/file", f"{home}/folder/renamed")
+os.rename(f"{home}/directory/file", f"{home}/directory/renamed")
 print("written", flush=True)
 try:
     while True:
@@ -68,8 +68,8 @@ async def what_survives(cluster: LocalCluster) -> None:
     assert log[:4096] == b"a" * 4096, "flushed bytes were lost"
     assert len(log) == 4096, f"{len(log) - 4096} bytes survive that nobody flushed"
     listing = (await n1.run(["sh", "-c", "cd; find . -mindepth 1 -type f | sort"])).stdout.decode().split()
-    assert listing == ["./folder/file", "./log"], "a new file or a rename survived that nobody flushed"
-    assert (await n1.run(["cat", f"{n1.directory}/folder/file"])).stdout == b"b" * 100
+    assert listing == ["./directory/file", "./log"], "a new file or a rename survived that nobody flushed"
+    assert (await n1.run(["cat", f"{n1.directory}/directory/file"])).stdout == b"b" * 100
 
 
 def test_only_flushed_data_survives_a_power_cut(tmp_path: Path) -> None:
@@ -119,8 +119,8 @@ for name in ("old", "new"):
         if name == "old":
             os.fsync(file.fileno())
 os.rename(f"{home}/new", f"{home}/old")
-folder = os.open(home, os.O_RDONLY)
-os.fsync(folder)
+directory = os.open(home, os.O_RDONLY)
+os.fsync(directory)
 print("renamed", flush=True)
 """
 
@@ -415,10 +415,10 @@ async def restarted(cluster: LocalCluster) -> None:
     n1, n2 = cluster.machines.values()
     await n1.run(["mount", "--bind", "/bin/false", "/bin/sync"])
     for machine in (n1, n2):
-        home = await machine.folder_of("nobody")
+        home = await machine.directory_of("nobody")
         await machine.run(["sh", "-c", f"echo x > {home}/ours; seq 99999 > {home}/theirs"])
     await n1.flush(f"{home}/ours")
-    await n2.folder_of("nobody")
+    await n2.directory_of("nobody")
     for machine in (n1, n2):
         await machine.cut_power()
         await machine.restore_power()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.api.machine import MACHINE, Death
+from harness.api.machine import MACHINE, UnexpectedExit
 from nodes.agent.linux import boot
 from nodes.backends.local import LocalCluster
 from nodes.backends.local.machine import LocalMachine
@@ -24,34 +24,39 @@ def init_of(machine: LocalMachine) -> int:
     return boot.pid
 
 
-async def by_itself(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def by_itself(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     script = "import sys; print('out'); sys.stderr.write('first\\n\\x1b[31mno licence\\n\\n'); sys.exit(3)"
     await n1.start("store", ["python3", "-c", script])
-    await until(lambda: bool(deaths), "the exit is reported")
-    (death,) = deaths
-    assert (death.node, death.process, death.status) == ("n1", "store", 3)
-    assert death.last_line == "?[31mno licence"
-    assert death.description == "store on n1 exited with status 3: ?[31mno licence (logs/n1/store.log)"
-    deaths.clear()
+    await until(lambda: bool(unexpected_exits), "the exit is reported")
+    (unexpected_exit,) = unexpected_exits
+    assert (unexpected_exit.node, unexpected_exit.process, unexpected_exit.status) == ("n1", "store", 3)
+    assert unexpected_exit.last_line == "?[31mno licence"
+    assert (
+        unexpected_exit.description == "store on n1 exited with status 3: ?[31mno licence (logs/n1/store.log)"
+    )
+    unexpected_exits.clear()
     victim = await n1.start("victim", ["sh", "-c", "printf unfinished >&2; exec sleep 60"])
     await until(somebody_on(n1), "it runs")
     await until(lambda: victim.streams[1].last_line == "unfinished", "it has spoken")
     for pid in await n1.alive():
         os.kill(pid, signal.SIGSEGV)
-    await until(lambda: bool(deaths), "the kill from outside is reported")
-    assert deaths[0].description == "victim on n1 was killed by SIGSEGV: unfinished (logs/n1/victim.log)"
-    deaths.clear()
+    await until(lambda: bool(unexpected_exits), "the kill from outside is reported")
+    assert (
+        unexpected_exits[0].description
+        == "victim on n1 was killed by SIGSEGV: unfinished (logs/n1/victim.log)"
+    )
+    unexpected_exits.clear()
     await n1.start("silent", ["true"])
-    await until(lambda: bool(deaths), "an exit that leaves nothing running is reported")
-    assert deaths[0].description == "silent on n1 exited with status 0 (logs/n1/silent.log)"
+    await until(lambda: bool(unexpected_exits), "an exit that leaves nothing running is reported")
+    assert unexpected_exits[0].description == "silent on n1 exited with status 0 (logs/n1/silent.log)"
 
 
 def test_a_process_that_dies_by_itself_is_reported_with_its_last_output(tmp_path: Path) -> None:
     on_cluster(by_itself, tmp_path, machines=1)
 
 
-async def by_us(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def by_us(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("killed", ["sleep", "60"])
     await n1.kill()
@@ -72,29 +77,31 @@ async def by_us(cluster: LocalCluster, deaths: list[Death]) -> None:
         await n1.restore_power()
     # A reported death comes last, so that all before it would have been.
     await n1.start("last", ["false"])
-    await until(lambda: bool(deaths), "the last one is reported")
-    assert [death.process for death in deaths] == ["last"], deaths
+    await until(lambda: bool(unexpected_exits), "the last one is reported")
+    assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == ["last"], unexpected_exits
 
 
-def test_a_process_that_is_stopped_on_purpose_or_awaited_is_no_death(tmp_path: Path) -> None:
+def test_a_process_that_is_stopped_on_purpose_or_awaited_is_no_unexpected_exit(tmp_path: Path) -> None:
     on_cluster(by_us, tmp_path, machines=1)
 
 
-async def before_the_kill(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def before_the_kill(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("early", ["sleep", "60"])
     n1.service.processes.expect_kill()  # but the process ends in another way first
     for pid in await n1.alive():
         os.kill(pid, signal.SIGTERM)
-    await until(lambda: bool(deaths), "the end is reported")
-    assert [(death.process, death.status) for death in deaths] == [("early", -signal.SIGTERM)]
+    await until(lambda: bool(unexpected_exits), "the end is reported")
+    assert [(unexpected_exit.process, unexpected_exit.status) for unexpected_exit in unexpected_exits] == [
+        ("early", -signal.SIGTERM)
+    ]
 
 
 def test_an_exit_just_before_a_kill_is_still_reported(tmp_path: Path) -> None:
     on_cluster(before_the_kill, tmp_path, machines=1)
 
 
-async def lost_machine(cluster: LocalCluster, deaths: list[Death]) -> None:
+async def lost_machine(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit]) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("store", ["sleep", "60"])
     await n1.start("helper", ["sleep", "60"])
@@ -102,10 +109,12 @@ async def lost_machine(cluster: LocalCluster, deaths: list[Death]) -> None:
     await until(somebody_on(n1, 3), "all three run")
     os.kill(init_of(n1), signal.SIGKILL)
     await raises_node_error(command, "n1 is gone: its PID 1 died")
-    await until(lambda: bool(deaths), "the loss is reported")
+    await until(lambda: bool(unexpected_exits), "the loss is reported")
     await until(nobody_on(n1), "all went along")
-    assert [death.process for death in deaths] == [MACHINE], "its processes are no news of their own"
-    assert deaths[0].description == "the machine n1 is gone, with all that ran on it"
+    assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == [MACHINE], (
+        "its processes are no news of their own"
+    )
+    assert unexpected_exits[0].description == "the machine n1 is gone, with all that ran on it"
     await raises_node_error(n1.run(["true"]), "n1 is gone: its PID 1 died")
     await raises_node_error(n1.start("store", ["true"]), "n1 is gone: its PID 1 died")
     assert not await n1.kill()
@@ -113,7 +122,9 @@ async def lost_machine(cluster: LocalCluster, deaths: list[Death]) -> None:
     await n1.resume()
     assert (await cluster.machines["n2"].run(["true"])).returncode == 0
     await cluster.down()
-    assert [death.process for death in deaths] == [MACHINE], "to tear down is no death"
+    assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == [MACHINE], (
+        "to tear down is no death"
+    )
     assert not Path(n1.directory).parents[1].exists()
 
 

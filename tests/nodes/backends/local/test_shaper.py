@@ -113,5 +113,5 @@ async def dead_relay(cluster: LocalCluster) -> None:
     assert await cluster.reach(CLIENTS, "n1", timeout_s=20)
 
 
-def test_only_impaired_links_need_the_relay_and_its_death_is_an_error(tmp_path: Path) -> None:
+def test_only_impaired_links_need_the_relay_and_its_unexpected_exit_is_an_error(tmp_path: Path) -> None:
     on_cluster(dead_relay, tmp_path, machines=2)

@@ -1,4 +1,4 @@
-"""The store starts from everything that a power cut can leave of it, with all that it has promised.
+"""The store starts from everything that a power cut can leave of it, with all that it has guaranteed.
 
 At each step of what it does, every state that the simulated disk allows after a power cut is opened (see
 `disk_crash`; of moments with too many of them, a sample).
@@ -19,7 +19,7 @@ from nodes.reference.storage import FatalError, Storage
 from tests.support.effort import sample, size
 from tests.support.sim.disk_choices import Same, Seeded
 from tests.support.sim.disk_crash import clone, crash_states
-from tests.support.sim.storage_steps import BLANK, HOME, SETTINGS, Life, Moment, Promise
+from tests.support.sim.storage_steps import BLANK, HOME, SETTINGS, Guarantee, Life, Moment
 
 pytestmark = pytest.mark.slow
 
@@ -74,8 +74,8 @@ def cut_at_the_end_of_a_segment(life: Life) -> None:
 
 
 def meta(life: Life) -> None:
-    for promised in (101, 202, 303):
-        life.save_meta(promised)
+    for current_epoch in (101, 202, 303):
+        life.save_meta(current_epoch)
 
 
 def snapshot_and_compaction(life: Life) -> None:
@@ -146,23 +146,23 @@ def next_life(life: Life) -> None:
 
 
 def record_life(
-    work: Work, disk: SimulatedDisk | None = None, promise: Promise = BLANK, *, epoch: int = 101
+    work: Work, disk: SimulatedDisk | None = None, guarantee: Guarantee = BLANK, *, epoch: int = 101
 ) -> list[Moment]:
     """Return the moments of a life."""
-    life = Life(disk or SimulatedDisk(Same(last=True)), promise, epoch=epoch)
+    life = Life(disk or SimulatedDisk(Same(last=True)), guarantee, epoch=epoch)
     work(life)
     life.stop()
     return life.moments
 
 
 def check(disk: SimulatedDisk, moment: Moment, where: str) -> None:
-    """Open what is left; raises AssertionError unless all that was promised is there."""
+    """Open what is left; raises AssertionError unless all that was guaranteed is there."""
     where = f"{where}: {moment.where}"
     try:
         storage = Storage(HOME, SETTINGS, files=disk.view("again"), identity="of the next start")
     except Exception as error:
         raise AssertionError(f"{where}: it does not start: {error!r}") from error
-    broken = moment.promise.broken_by(disk, storage)
+    broken = moment.guarantee.broken_by(disk, storage)
     assert broken is None, f"{where}: {broken}"
     disk.release("again")
 
@@ -187,9 +187,9 @@ def after_power_cut(moment: Moment, *, kept: bool) -> SimulatedDisk:
     return disk
 
 
-def live_on(disk: SimulatedDisk, promise: Promise, where: str) -> None:
+def live_on(disk: SimulatedDisk, guarantee: Guarantee, where: str) -> None:
     """Live another life on a disk, and check what power cuts leave of it that keep nothing unflushed."""
-    for moment in record_life(next_life, disk, promise, epoch=90001):
+    for moment in record_life(next_life, disk, guarantee, epoch=90001):
         check(after_power_cut(moment, kept=False), moment, where)
 
 
@@ -202,13 +202,13 @@ def test_leftovers_of_a_power_cut_do_not_reappear_after_the_next_one(work: Work)
             state = tuple(disk.contents().items())
             if state not in seen:
                 seen.add(state)
-                live_on(disk, moment.promise, f"{moment.where} ({'all' if kept else 'nothing'} kept), then")
+                live_on(disk, moment.guarantee, f"{moment.where} ({'all' if kept else 'nothing'} kept), then")
 
 
 @pytest.mark.parametrize("work", sample(WORKS, [group_commit]))
 def test_the_store_does_not_rely_on_the_page_cache_after_a_kill(work: Work) -> None:
     for moment in record_life(work):
-        live_on(moment.disk, moment.promise, f"killed in {moment.where}, then")
+        live_on(moment.disk, moment.guarantee, f"killed in {moment.where}, then")
 
 
 # Faults of the disk
@@ -227,8 +227,8 @@ class _DiesOfAFailedFlush(Life):
             self.disk.faults.sync_error = self._until_fatal == 0
 
 
-def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Promise]]:
-    """Yield the disk, with its page cache, that each failing flush leaves, and what was promised until then."""
+def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Guarantee]]:
+    """Yield the disk, with its page cache, that each failing flush leaves, and what was guaranteed until then."""
     for fatal in itertools.count(1):
         disk, life = SimulatedDisk(Same(last=True)), None
         try:
@@ -236,16 +236,16 @@ def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Promi
             work(life)
         except (OSError, FatalError):
             disk.release("store")
-            yield f"flush {fatal}", disk, BLANK if life is None else life.promise
+            yield f"flush {fatal}", disk, BLANK if life is None else life.guarantee
         else:
             return
 
 
 @pytest.mark.parametrize("work", sample(WORKS, [group_commit, rotation, meta]))
 def test_the_store_does_not_rely_on_the_page_cache_after_a_failed_flush(work: Work) -> None:
-    for failed, disk, promise in after_failed_flushes(work):
+    for failed, disk, guarantee in after_failed_flushes(work):
         assert disk.faults.bites[DiskFault.FLUSH_ERROR] == 1
-        live_on(disk, promise, f"{failed} failed, then")
+        live_on(disk, guarantee, f"{failed} failed, then")
 
 
 class _Place:
@@ -272,12 +272,12 @@ def rotten(moment: Moment, *, step: int) -> Iterator[tuple[str, SimulatedDisk]]:
                 yield f"{path.name} rotten at {at}", disk
 
 
-def opened_or_refused(disk: SimulatedDisk, promise: Promise, where: str) -> None:
+def opened_or_refused(disk: SimulatedDisk, guarantee: Guarantee, where: str) -> None:
     try:
         storage = Storage(HOME, SETTINGS, files=disk.view("again"), identity="of the next start")
     except CorruptDiskError:
         return
-    broken = promise.broken_by(disk, storage)
+    broken = guarantee.broken_by(disk, storage)
     assert broken is None, f"{where}: {broken}"
 
 
@@ -285,13 +285,13 @@ def opened_or_refused(disk: SimulatedDisk, promise: Promise, where: str) -> None
 def test_the_store_never_starts_silently_on_a_damaged_disk(work: Work) -> None:
     end = record_life(work)[-1]
     for where, disk in rotten(end, step=11):
-        opened_or_refused(disk, end.promise, where)
+        opened_or_refused(disk, end.guarantee, where)
 
 
-def final_promise(moments: Sequence[Moment]) -> Promise:
-    """Return what is promised in the end, but for the last flush: no other durable data records it."""
-    end = moments[-1].promise
-    earlier = [moment.promise for moment in moments if moment.promise.versions != end.versions][-1]
+def final_guarantee(moments: Sequence[Moment]) -> Guarantee:
+    """Return what is guaranteed in the end, but for the last flush: no other durable data records it."""
+    end = moments[-1].guarantee
+    earlier = [moment.guarantee for moment in moments if moment.guarantee.versions != end.versions][-1]
     floor = min(earlier.versions[-1].floor, end.versions[0].floor)
     return replace(end, versions=(replace(end.versions[0], floor=floor),))
 
@@ -302,7 +302,7 @@ def test_damage_before_a_power_cut_is_noticed_but_for_the_last_flush(work: Work)
     for where, disk in rotten(moments[-1], step=11):
         cut_off = clone(disk, Same(last=False))
         cut_off.power_cut()
-        opened_or_refused(cut_off, final_promise(moments), where)
+        opened_or_refused(cut_off, final_guarantee(moments), where)
 
 
 @pytest.mark.parametrize("work", [group_commit, rotation, snapshot_and_compaction])
@@ -328,5 +328,5 @@ def test_a_write_that_did_not_reach_the_disk_is_noticed_but_for_the_last(
             assert write > 1
             break
         opened_or_refused(
-            after_power_cut(life.moments[-1], kept=False), final_promise(life.moments), f"write {write}"
+            after_power_cut(life.moments[-1], kept=False), final_guarantee(life.moments), f"write {write}"
         )

@@ -18,7 +18,7 @@ def ready(*, seed: int | None = None) -> tuple[SimulatedDisk, DiskView, int]:
     disk = SimulatedDisk(Same(last=False) if seed is None else Seeded(seed))
     view = disk.view("a")
     descriptor = view.open(F, create=True)
-    view.sync_folder(ROOT)
+    view.sync_directory(ROOT)
     return disk, view, descriptor
 
 
@@ -33,7 +33,7 @@ def test_a_lying_flush_makes_nothing_durable() -> None:
     view.sync_data(descriptor)
     view.end_sync(view.begin_sync(descriptor))
     view.open(Path("/g"), create=True)
-    view.sync_folder(ROOT)
+    view.sync_directory(ROOT)
     assert disk.faults.bites == {DiskFault.LYING_FLUSH: 4}
     assert disk.durable_bytes(F) == b""
     disk.power_cut()
@@ -169,5 +169,5 @@ def test_disk_faults_belong_to_the_machine_and_stay_with_a_new_disk() -> None:
     disk.wipe()
     view = disk.view("b")
     view.open(F, create=True)
-    view.sync_folder(ROOT)
+    view.sync_directory(ROOT)
     assert disk.faults.bites == {DiskFault.LYING_FLUSH: 1}

@@ -49,13 +49,13 @@ CALL = st.one_of(
     st.tuples(st.just("allocate"), st.integers(0, 3), st.integers(1, 3000)),
     st.tuples(st.sampled_from(["sync", "sync_data"]), st.integers(0, 3)),
     st.tuples(st.just("rename"), NAMES, NAMES),
-    st.tuples(st.sampled_from(["unlink", "exists", "names", "make_folder", "sync_folder"]), NAMES),
+    st.tuples(st.sampled_from(["unlink", "exists", "names", "make_directory", "sync_directory"]), NAMES),
     st.tuples(st.just("lock"), NAMES),
 )
 
 
 class Caller:
-    """Makes calls below a folder, and remembers their descriptors."""
+    """Makes calls below a directory, and remembers their descriptors."""
 
     def __init__(self, files: Files, root: str) -> None:
         self._files = files
@@ -84,7 +84,7 @@ class Caller:
 
 
 def beyond(call: tuple[Any, ...], host: Path) -> bool:
-    """Tell whether a folder is renamed, or a file to one above it: `Files` knows of no such thing."""
+    """Tell whether a directory is renamed, or a file to one above it: `Files` knows of no such thing."""
     return call[0] == "rename" and (Path(f"{host}{call[1]}").is_dir() or call[1].startswith(f"{call[2]}/"))
 
 
@@ -93,11 +93,11 @@ def beyond(call: tuple[Any, ...], host: Path) -> bool:
 def test_the_simulated_disk_answers_as_the_host_file_system_does(
     tmp_path_factory: pytest.TempPathFactory, calls: Sequence[tuple[Any, ...]]
 ) -> None:
-    folder = tmp_path_factory.mktemp("host")
-    host = Caller(HostFiles(), str(folder))
+    directory = tmp_path_factory.mktemp("host")
+    host = Caller(HostFiles(), str(directory))
     simulated = Caller(SimulatedDisk(Seeded(1)).view("a"), "")
     for call in calls:
-        if not beyond(call, folder):
+        if not beyond(call, directory):
             assert simulated.call(*call) == host.call(*call), call
     host.close()
 
@@ -182,7 +182,7 @@ def test_a_process_can_be_stopped_before_each_call_that_changes_something() -> N
     steps: list[tuple[str, Path | None]] = []
     disk = SimulatedDisk(Seeded(1))
     view = disk.view("a", step=lambda name, path: steps.append((name, path)))
-    view.make_folder(Path("/d"))
+    view.make_directory(Path("/d"))
     descriptor = view.open(F, create=True)
     view.allocate(descriptor, 100)
     view.write(descriptor, b"abc", 0)
@@ -196,16 +196,16 @@ def test_a_process_can_be_stopped_before_each_call_that_changes_something() -> N
     view.rename(F, Path("/g"))
     view.exists(F)
     view.names(Path("/"))
-    view.sync_folder(Path("/"))
+    view.sync_directory(Path("/"))
     view.unlink(Path("/g"))
     view.lock(Path("/lock"))
     assert steps == [
-        ("make_folder", Path("/d")), ("open", F), ("allocate", F), ("write", F), ("sync", F), ("sync_data", F),
-        ("sync", F), ("rename", F), ("sync_folder", Path("/")), ("unlink", Path("/g")), ("lock", Path("/lock")),
+        ("make_directory", Path("/d")), ("open", F), ("allocate", F), ("write", F), ("sync", F), ("sync_data", F),
+        ("sync", F), ("rename", F), ("sync_directory", Path("/")), ("unlink", Path("/g")), ("lock", Path("/lock")),
     ]  # fmt: skip
 
 
-@pytest.mark.parametrize("fatal", ["make_folder", "open", "allocate", "write", "sync", "rename", "unlink"])
+@pytest.mark.parametrize("fatal", ["make_directory", "open", "allocate", "write", "sync", "rename", "unlink"])
 def test_a_call_has_no_effect_if_the_process_dies_before_it(fatal: str) -> None:
     disk = SimulatedDisk(Seeded(1))
     disk.write_file(Path("/old"), b"old")
@@ -216,10 +216,10 @@ def test_a_call_has_no_effect_if_the_process_dies_before_it(fatal: str) -> None:
 
     view, calls = (
         disk.view("a", step=step),
-        ["make_folder", "open", "allocate", "write", "sync", "rename", "unlink"],
+        ["make_directory", "open", "allocate", "write", "sync", "rename", "unlink"],
     )
     with pytest.raises(Died):
-        view.make_folder(Path("/d"))
+        view.make_directory(Path("/d"))
         descriptor = view.open(F, create=True)
         view.allocate(descriptor, 10)
         view.write(descriptor, b"abc", 0)
@@ -252,7 +252,7 @@ def test_watchers_are_notified_of_durable_ranges_once_the_name_is_durable() -> N
     view.write(descriptor, b"abc", 0)
     view.sync(descriptor)
     assert (notices, disk.durable_bytes(F)) == ([], None)
-    view.sync_folder(Path("/"))
+    view.sync_directory(Path("/"))
     assert notices == [(F, [(0, 3)])]
     view.write(descriptor, b"d", 3)
     view.write(descriptor, b"fg", 5)
@@ -275,10 +275,10 @@ def test_watchers_are_notified_of_renames_and_removals_once_they_are_durable() -
     view.sync(descriptor)
     assert notices == [(F, [(3, 4)])], "the old name is still the durable one"
     assert (disk.durable_bytes(F), disk.durable_bytes(Path("/g"))) == (b"abcd", None)
-    view.sync_folder(Path("/"))
+    view.sync_directory(Path("/"))
     assert notices[1:] == [(F, []), (Path("/g"), [(0, 4)])]
     view.unlink(Path("/g"))
-    view.sync_folder(Path("/"))
+    view.sync_directory(Path("/"))
     assert notices[3:] == [(Path("/g"), [])]
     view.write(descriptor, b"e", 4)
     view.sync(descriptor)
@@ -295,7 +295,7 @@ def test_a_notified_watcher_already_sees_the_durable_bytes() -> None:
     view.write(descriptor, b"abc", 0)
     view.sync(descriptor)
     view.rename(F, Path("/g"))
-    view.sync_folder(Path("/"))
+    view.sync_directory(Path("/"))
     assert found == [b"abc", None, b"abc"]
 
 
@@ -304,8 +304,8 @@ def test_a_notified_watcher_already_sees_the_durable_bytes() -> None:
 
 def test_the_disk_knows_neither_the_harness_nor_the_store_nor_the_event_loop() -> None:
     """The only exception is the API module that defines `DiskFault`."""
-    folder = Path(nodes.backends.sim.disk.__file__).parent
-    for path in (folder / "disk.py", folder / "disk_files.py"):
+    directory = Path(nodes.backends.sim.disk.__file__).parent
+    for path in (directory / "disk.py", directory / "disk_files.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []

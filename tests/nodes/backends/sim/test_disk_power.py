@@ -44,7 +44,7 @@ def files_after(*operations: Operation) -> set[bytes | None]:
     """Return all that a power cut can leave of /f, whose name is durable."""
     return {
         dict(found).get("/f")
-        for found in found_after(("write", "/f", 0, b""), ("sync_folder", "/"), *operations)
+        for found in found_after(("write", "/f", 0, b""), ("sync_directory", "/"), *operations)
     }
 
 
@@ -102,7 +102,7 @@ def test_a_longer_file_may_end_at_any_sector_of_the_write() -> None:
 
 def test_a_flush_is_a_barrier_for_its_own_file_alone() -> None:
     found = found_after(
-        ("write", "/f", 0, b""), ("write", "/g", 0, b""), ("sync_folder", "/"),
+        ("write", "/f", 0, b""), ("write", "/g", 0, b""), ("sync_directory", "/"),
         ("write", "/f", 0, b"f"), ("write", "/g", 0, b"g"), ("sync", "/f"),
     )  # fmt: skip
     assert found == {(("/f", b"f"), ("/g", content)) for content in (b"", b"g", b"\0")}
@@ -113,7 +113,7 @@ def test_a_flush_covers_data_written_before_it_began() -> None:
         disk = SimulatedDisk(choices)
         view = disk.view("a")
         descriptor = view.open(F, create=True)
-        view.sync_folder(F.parent)
+        view.sync_directory(F.parent)
         view.write(descriptor, b"before".ljust(512), 0)
         flush = view.begin_sync(descriptor)
         view.write(descriptor, b"during", 512)
@@ -141,7 +141,7 @@ def test_flushes_may_overlap_and_end_in_any_order() -> None:
     disk = SimulatedDisk(NOTHING)
     view = disk.view("a")
     descriptor = view.open(F, create=True)
-    view.sync_folder(F.parent)
+    view.sync_directory(F.parent)
     view.write(descriptor, b"a", 0)
     first = view.begin_sync(descriptor)
     view.write(descriptor, b"b", 1)
@@ -157,7 +157,7 @@ def test_a_flush_interrupted_by_a_power_cut_makes_nothing_durable_afterwards() -
     disk = SimulatedDisk(NOTHING)
     view = disk.view("a")
     descriptor = view.open(F, create=True)
-    view.sync_folder(F.parent)
+    view.sync_directory(F.parent)
     view.write(descriptor, b"a", 0)
     flush = view.begin_sync(descriptor)
     disk.power_cut()
@@ -170,8 +170,8 @@ def test_a_flush_interrupted_by_a_power_cut_makes_nothing_durable_afterwards() -
 # Names
 
 
-def test_a_name_survives_the_flush_of_its_folder() -> None:
-    assert found_after(("write", "/f", 0, b""), ("sync_folder", "/")) == {(("/f", b""),)}
+def test_a_name_survives_the_flush_of_its_directory() -> None:
+    assert found_after(("write", "/f", 0, b""), ("sync_directory", "/")) == {(("/f", b""),)}
 
 
 def test_the_flush_of_a_file_does_not_make_its_name_durable() -> None:
@@ -187,14 +187,14 @@ def test_changes_of_names_survive_in_their_order() -> None:
     }  # fmt: skip
 
 
-def test_the_flush_of_any_folder_makes_all_names_durable() -> None:
-    found = found_after(("mkdir", "/d"), ("mkdir", "/e"), ("write", "/d/f", 0, b""), ("sync_folder", "/e"))
+def test_the_flush_of_any_directory_makes_all_names_durable() -> None:
+    found = found_after(("mkdir", "/d"), ("mkdir", "/e"), ("write", "/d/f", 0, b""), ("sync_directory", "/e"))
     assert found == {(("/d", None), ("/d/f", b""), ("/e", None))}
 
 
 def test_a_rename_over_another_file_leaves_one_of_the_two() -> None:
     found = found_after(
-        ("write", "/f", 0, b"old"), ("sync", "/f"), ("sync_folder", "/"),
+        ("write", "/f", 0, b"old"), ("sync", "/f"), ("sync_directory", "/"),
         ("write", "/new", 0, b"new"), ("sync", "/new"), ("rename", "/new", "/f"),
     )  # fmt: skip
     assert {dict(state)["/f"] for state in found} == {b"old", b"new"}
@@ -204,8 +204,8 @@ def test_a_rename_over_another_file_leaves_one_of_the_two() -> None:
 
 def test_a_rename_before_the_flush_may_leave_an_empty_file() -> None:
     found = found_after(
-        ("write", "/f", 0, b"old"), ("sync", "/f"), ("sync_folder", "/"),
-        ("write", "/new", 0, b"new"), ("rename", "/new", "/f"), ("sync_folder", "/"),
+        ("write", "/f", 0, b"old"), ("sync", "/f"), ("sync_directory", "/"),
+        ("write", "/new", 0, b"new"), ("rename", "/new", "/f"), ("sync_directory", "/"),
     )  # fmt: skip
     assert found == {(("/f", content),) for content in (b"", b"new", bytes(3))}
 
@@ -227,7 +227,7 @@ def test_a_kill_loses_no_written_data() -> None:
 
 def test_after_a_power_cut_everything_that_is_left_is_durable() -> None:
     disk = after(
-        [("write", "/f", 0, b"a"), ("sync_folder", "/"), ("write", "/f", 0, b"b" * 600)],
+        [("write", "/f", 0, b"a"), ("sync_directory", "/"), ("write", "/f", 0, b"b" * 600)],
         SimulatedDisk(Seeded(3)),
     )
     disk.power_cut()
@@ -239,18 +239,18 @@ def test_after_a_power_cut_everything_that_is_left_is_durable() -> None:
 
 def test_lost_data_never_comes_back() -> None:
     disk = after(
-        [("write", "/f", 0, b""), ("sync_folder", "/"), ("write", "/g", 0, b""), ("rename", "/f", "/h")]
+        [("write", "/f", 0, b""), ("sync_directory", "/"), ("write", "/g", 0, b""), ("rename", "/f", "/h")]
     )
     disk.power_cut()
     view = disk.view("b")
-    view.sync_folder(F.parent)
+    view.sync_directory(F.parent)
     disk.power_cut()
     assert contents_of(disk) == {"/f": b""}
 
 
 def test_nothing_lies_behind_the_end_that_a_power_cut_left() -> None:
     twice = [("write", "/f", 0, b"a" * 600), ("write", "/f", 600, b"b" * 100)]
-    states = crash_states(after([("write", "/f", 0, b""), ("sync_folder", "/"), *twice]))
+    states = crash_states(after([("write", "/f", 0, b""), ("sync_directory", "/"), *twice]))
     for disk in states:
         size = len(read_file(disk, F))
         view = disk.view("b")
@@ -259,7 +259,7 @@ def test_nothing_lies_behind_the_end_that_a_power_cut_left() -> None:
 
 
 def test_a_removed_file_that_came_back_is_usable_and_counts_as_used_space() -> None:
-    disk = after([("write", "/f", 0, b"abc"), ("sync", "/f"), ("sync_folder", "/"), ("unlink", "/f")])
+    disk = after([("write", "/f", 0, b"abc"), ("sync", "/f"), ("sync_directory", "/"), ("unlink", "/f")])
     disk.power_cut()
     paths: list[Path | None] = []
     view = disk.view("b", step=lambda name, path: paths.append(path))
@@ -286,7 +286,9 @@ def test_the_same_seed_leaves_the_same_crash_state() -> None:
 
 
 def test_a_new_disk_is_blank_and_has_another_identity() -> None:
-    disk = after([("write", "/f", 0, b"a"), ("sync", "/f"), ("sync_folder", "/")], SimulatedDisk(Seeded(1)))
+    disk = after(
+        [("write", "/f", 0, b"a"), ("sync", "/f"), ("sync_directory", "/")], SimulatedDisk(Seeded(1))
+    )
     identity = disk.identity
     assert identity == SimulatedDisk(Seeded(1)).identity
     disk.power_cut()
@@ -313,7 +315,7 @@ OPERATION = st.one_of(
     st.tuples(st.sampled_from(["sync", "truncate", "unlink"]), PATHS),
     st.tuples(st.just("allocate"), PATHS, st.sampled_from([100, 1024])),
     st.tuples(st.just("rename"), PATHS, PATHS),
-    st.just(("sync_folder", "/")),
+    st.just(("sync_directory", "/")),
 )  # fmt: skip
 
 
@@ -323,7 +325,7 @@ def possible(chosen: Sequence[Operation]) -> list[Operation]:
     done: list[Operation] = [("mkdir", "/d")]
     for operation in chosen:
         name, path = operation[:2]
-        if (name not in ("write", "sync_folder") and path not in there) or operation[1:2] == operation[2:]:
+        if (name not in ("write", "sync_directory") and path not in there) or operation[1:2] == operation[2:]:
             continue
         there = there | {path} if name == "write" else there
         if name in ("unlink", "rename"):
@@ -358,7 +360,7 @@ def test_sampled_crash_states_are_marked_and_include_both_extremes() -> None:
 
 @pytest.mark.parametrize("found", [{"/f": b"x"}, {"/f": b"aa"}, {"/g": b""}, {"/f": None}])
 def test_the_rules_forbid_content_that_nobody_wrote(found: Contents) -> None:
-    assert not allows([("write", "/f", 0, b"a"), ("sync_folder", "/")], found)
+    assert not allows([("write", "/f", 0, b"a"), ("sync_directory", "/")], found)
 
 
 def test_every_way_enumerates_all_combinations_of_choices() -> None:

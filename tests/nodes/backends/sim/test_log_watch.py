@@ -8,7 +8,7 @@ from nodes.reference.log import Range, encode
 from nodes.reference.wal import Wal
 from tests.support.sim.disk_choices import Same
 
-FOLDER = Path("/store/log")
+DIRECTORY = Path("/store/log")
 
 
 class Log:
@@ -16,10 +16,10 @@ class Log:
 
     def __init__(self, disk: SimulatedDisk, owner: str) -> None:
         self._files = disk.view(owner)
-        for folder in (FOLDER.parent, FOLDER):
-            if not self._files.exists(folder):
-                self._files.make_folder(folder)
-        self.wal = Wal(FOLDER, files=self._files, segment_bytes=1 << 14)
+        for directory in (DIRECTORY.parent, DIRECTORY):
+            if not self._files.exists(directory):
+                self._files.make_directory(directory)
+        self.wal = Wal(DIRECTORY, files=self._files, segment_bytes=1 << 14)
 
     def write(self, first: int, last: int, epoch: int) -> tuple[bytes, ...]:
         frames = tuple(encode(index, epoch, b"x") for index in range(first, last + 1))

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from harness.errors import HarnessError
-from nodes.backends.sim.loop import STANDSTILL, Owner, ProcessDied, VirtualLoop
+from nodes.backends.sim.loop import STANDSTILL, Owner, ProcessExited, VirtualLoop
 from tests.support.sim.little_cluster import run
 
 S = 1_000_000_000
@@ -176,7 +176,7 @@ def test_a_process_may_die_of_what_it_does_and_nobody_else_is_hurt() -> None:
 
         def dies() -> None:
             here().scheduler.end(owner)
-            raise ProcessDied
+            raise ProcessExited
 
         async def task_dies() -> None:
             dies()

@@ -147,7 +147,7 @@ def test_a_cut_during_a_connect_delays_it(world: World) -> None:
         await asyncio.sleep(0.5)
         await little.cluster.mend("c")
         await connecting
-        assert little.loop.time() - begin == pytest.approx(1.0, abs=0.01), "the second try got through"
+        assert little.loop.time() - begin == pytest.approx(1.0, abs=0.01), "the retry got through"
 
     world.run(scenario)
 

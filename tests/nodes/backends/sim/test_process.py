@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness.api.capabilities import Point
-from harness.api.machine import Death
-from nodes.backends.sim.loop import ProcessDied
+from harness.api.machine import UnexpectedExit
+from nodes.backends.sim.loop import ProcessExited
 from nodes.backends.sim.process import HANDING_OVER_NS, SimulatedProcess
 from tests.support.sim.disk_spec import read_file
 from tests.support.sim.little_cluster import Line, Little, Pair, World, within
@@ -20,9 +20,9 @@ FOREVER = 1e6
 async def writes(process: SimulatedProcess) -> None:
     """Write ten bytes, each with a flush, and put down how far it came."""
     files = process.files
-    files.make_folder(LOG.parent)
+    files.make_directory(LOG.parent)
     descriptor = files.open(LOG, create=True)
-    files.sync_folder(LOG.parent)
+    files.sync_directory(LOG.parent)
     for number in range(10):
         files.write(descriptor, bytes([number]), number)
         await flushed(process, descriptor)
@@ -97,7 +97,7 @@ def test_a_crash_point_reached_at_the_very_end_of_the_wait_still_kills(world: Wo
         process, machine = await little.start("n1", idle), little["n1"]
 
         def step() -> None:
-            with contextlib.suppress(ProcessDied):
+            with contextlib.suppress(ProcessExited):
                 process.reach(Point.WRITE)
 
         asyncio.get_running_loop().call_later(1, step)
@@ -132,7 +132,7 @@ def test_a_dead_process_does_nothing_as_it_ends(world: World) -> None:
         machine = little["n1"]
 
         async def tidy(process: SimulatedProcess) -> None:
-            process.files.make_folder(LOG.parent)
+            process.files.make_directory(LOG.parent)
             descriptor = process.files.open(LOG, create=True)
             try:
                 await asyncio.sleep(FOREVER)
@@ -155,7 +155,7 @@ def test_a_kill_keeps_the_page_cache_and_frees_files(world: World) -> None:
         machine = little["n1"]
 
         async def holds(process: SimulatedProcess) -> None:
-            process.files.make_folder(LOG.parent)
+            process.files.make_directory(LOG.parent)
             descriptor = process.files.lock(LOG)
             process.files.write(descriptor, b"cached", 0)
             await asyncio.sleep(FOREVER)
@@ -173,9 +173,9 @@ def test_a_kill_keeps_the_page_cache_and_frees_files(world: World) -> None:
 def test_a_flush_under_way_dies_with_its_process(world: World) -> None:
     async def scenario(little: Little) -> None:
         async def flushes(process: SimulatedProcess) -> None:
-            process.files.make_folder(LOG.parent)
+            process.files.make_directory(LOG.parent)
             descriptor = process.files.open(LOG, create=True)
-            process.files.sync_folder(LOG.parent)
+            process.files.sync_directory(LOG.parent)
             process.files.write(descriptor, b"abc", 0)
             little.begun = True  # type: ignore[attr-defined]
             await flushed(process, descriptor)
@@ -208,20 +208,25 @@ def test_while_a_process_hands_over_work_step_by_step_it_hears_others(world: Wor
     world.run(scenario)
 
 
-def test_a_process_that_ends_by_itself_is_reported_as_a_death(world: World) -> None:
-    async def scenario(little: Little) -> list[Death]:
-        deaths: list[Death] = []
-        little["n1"]._kernel._on_death = deaths.append
+def test_a_process_that_ends_by_itself_is_reported_as_a_unexpected_exit(world: World) -> None:
+    async def scenario(little: Little) -> list[UnexpectedExit]:
+        unexpected_exits: list[UnexpectedExit] = []
+        little["n1"]._kernel._on_unexpected_exit = unexpected_exits.append
 
         async def fails(process: SimulatedProcess) -> None:
             raise ValueError("no")
 
         await little.start("n1", fails)
         await asyncio.sleep(1)
-        return deaths
+        return unexpected_exits
 
-    (death,) = world.run(scenario)
-    assert (death.node, death.process, death.status, death.last_line) == ("n1", "p", 1, "ValueError: no")
+    (unexpected_exit,) = world.run(scenario)
+    assert (
+        unexpected_exit.node,
+        unexpected_exit.process,
+        unexpected_exit.status,
+        unexpected_exit.last_line,
+    ) == ("n1", "p", 1, "ValueError: no")
 
 
 def test_the_end_of_a_process_closes_its_connections(world: World) -> None:
@@ -234,13 +239,13 @@ def test_the_end_of_a_process_closes_its_connections(world: World) -> None:
     world.run(scenario)
 
 
-def test_a_user_has_a_folder_that_outlives_the_power(world: World) -> None:
+def test_a_user_has_a_directory_that_outlives_the_power(world: World) -> None:
     async def scenario(little: Little) -> None:
-        folder = await little["n1"].folder_of("postgres")
+        directory = await little["n1"].directory_of("postgres")
         await little["n1"].cut_power()
         await little["n1"].restore_power()
-        assert await little["n1"].exists(folder)
-        assert await little["n1"].folder_of("postgres") == folder
+        assert await little["n1"].exists(directory)
+        assert await little["n1"].directory_of("postgres") == directory
 
     world.run(scenario)
 

@@ -29,7 +29,7 @@ class Agent:
     def answer(self, message: dict[str, Any]) -> dict[str, Any]:
         self.done.append(message["call"])
         if message["call"] == "fail":
-            return {"id": message["id"], "error": "FolderError", "text": "no room"}
+            return {"id": message["id"], "error": "DirectoryError", "text": "no room"}
         if message["call"] == "clock":
             return {"id": message["id"], "result": [5, "k"]}
         return {"id": message["id"], "result": message["call"]}

@@ -24,7 +24,7 @@ class Recorded:
 
 
 def machine(agent: Recorded) -> SshMachine:
-    config = ClusterConfig(names=("n1",), folder=Path())
+    config = ClusterConfig(names=("n1",), directory=Path())
     channel: Any = SimpleNamespace(host=SimpleNamespace(machine=None, injectors=agent))
     return SshMachine(config, channel, ProcessTable("n1", config), "python3")
 

@@ -13,7 +13,7 @@ from nodes.backends.vagrant.settings import Provider, VagrantSettings
 
 
 @pytest.fixture
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the cluster of these tests would be kept."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     return tmp_path / "acked" / "cluster"
@@ -33,29 +33,29 @@ def test_cluster_commands_require_the_vagrant_option(verb: str, capsys: pytest.C
 
 @pytest.mark.parametrize("verb", [("status",), ("reset",), ("ssh", "n1")])
 def test_without_a_cluster_the_error_says_how_to_make_one(
-    verb: tuple[str, ...], folder: Path, capsys: pytest.CaptureFixture[str]
+    verb: tuple[str, ...], directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert "acked cluster up --vagrant" in refusal_message(capsys, *verb, "--vagrant")
 
 
 def test_down_without_a_cluster_says_so_and_succeeds(
-    folder: Path, capsys: pytest.CaptureFixture[str]
+    directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert command_line.main(["cluster", "down", "--vagrant"]) == ExitCode.PASSED
     assert "no cluster" in capsys.readouterr().out
 
 
-def test_a_machine_that_is_not_there_is_named(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"), folder)
+def test_a_machine_that_is_not_there_is_named(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box"), directory)
     assert "'n4': there are n1, n2, n3" in refusal_message(capsys, "ssh", "--vagrant", "n4")
 
 
 def test_a_cluster_with_other_settings_is_not_touched(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     wanted = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
     monkeypatch.setattr(backend, "prepare", lambda *_, **__: wanted)
-    settings.save(VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="a/box"), folder)
+    settings.save(VagrantSettings(nodes=5, provider=Provider.LIBVIRT, box="a/box"), directory)
     assert "acked cluster down --vagrant" in refusal_message(capsys, "up", "--vagrant")
 
 
@@ -68,16 +68,16 @@ def test_a_cluster_with_other_settings_is_not_touched(
     ],
 )
 def test_a_wrong_choice_of_a_box_is_refused(
-    options: tuple[str, ...], why: str, folder: Path, capsys: pytest.CaptureFixture[str]
+    options: tuple[str, ...], why: str, directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert why in refusal_message(capsys, "up", "--vagrant", *options)
-    assert not folder.exists()
+    assert not directory.exists()
 
 
 def test_verify_prints_its_plan_before_it_starts_machines(
-    folder: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    directory: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    settings.save(VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", emulate=True), folder)
+    settings.save(VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", emulate=True), directory)
 
     def plan(*options: str) -> str:
         argv = ["verify", "--backend", "vagrant", "--results", str(tmp_path / "runs"), *options]
@@ -91,9 +91,9 @@ def test_verify_prints_its_plan_before_it_starts_machines(
 
 
 def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_clients_wait_longer(
-    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box", emulate=True), folder)
+    settings.save(VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box", emulate=True), directory)
     (file := tmp_path / "postgresql.conf").write_text("fsync = on\n")
     calls: list[tuple[Any, ...]] = []
     monkeypatch.setattr(batches, "ask_server", lambda *_: ())
@@ -112,8 +112,12 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     }
     assert plan("local")["primary-destroyed"].settings == {}
     postgresql = ("--system", "postgresql", "--config", str(file))
-    cells = plan("vagrant", *postgresql)
-    assert cells["flush-pending"].operation_timeout_s == cells["primary-destroyed"].operation_timeout_s == 5
+    test_cases = plan("vagrant", *postgresql)
+    assert (
+        test_cases["flush-pending"].operation_timeout_s
+        == test_cases["primary-destroyed"].operation_timeout_s
+        == 5
+    )
     assert not any("modes" in line or "Without KVM" in line for line in calls[-1][2].outline)
     (pause,) = plan("vagrant", *postgresql, "--fault", "pause:primary")["pause"].faults
     assert pause.for_s is not None and pause.for_s > 5
@@ -123,6 +127,6 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
         ].operation_timeout_s
         == 2
     )
-    cells = plan("ssh vagrant", *postgresql)
-    assert cells["primary-destroyed"].operation_timeout_s == 5
-    assert "flush-pending" not in cells, "the disks of hosts can't fail"
+    test_cases = plan("ssh vagrant", *postgresql)
+    assert test_cases["primary-destroyed"].operation_timeout_s == 5
+    assert "flush-pending" not in test_cases, "the disks of hosts can't fail"

@@ -42,7 +42,7 @@ class Channel:
 
 @pytest.fixture
 def machine() -> VagrantMachine:
-    config = ClusterConfig(names=("n1",), folder=Path())
+    config = ClusterConfig(names=("n1",), directory=Path())
     vms, network = (
         create_autospec(VirtualMachines, instance=True),
         create_autospec(HostNetwork, instance=True),

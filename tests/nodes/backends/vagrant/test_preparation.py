@@ -16,23 +16,23 @@ PROGRAMS = ("ssh", "virsh", "qemu-img", backend.QEMU, "libvirtd", "dnsmasq", "ip
 PLAIN = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="a/box")
 
 
-def vagrant(folder: Path, plugins: str) -> None:
-    (folder / "vagrant").write_text(f"#!/bin/sh\necho '{plugins}'\n")
-    (folder / "vagrant").chmod(0o755)
+def vagrant(directory: Path, plugins: str) -> None:
+    (directory / "vagrant").write_text(f"#!/bin/sh\necho '{plugins}'\n")
+    (directory / "vagrant").chmod(0o755)
 
 
 @pytest.fixture(autouse=True)
 def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    folder = tmp_path / "bin"
-    folder.mkdir()
+    directory = tmp_path / "bin"
+    directory.mkdir()
     for name in PROGRAMS:
-        (folder / name).symlink_to("/bin/true")
-    vagrant(folder, "vagrant-libvirt (0.12.2, global)")
-    monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+        (directory / name).symlink_to("/bin/true")
+    vagrant(directory, "vagrant-libvirt (0.12.2, global)")
+    monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(backend, "search_path", lambda: str(folder))
+    monkeypatch.setattr(backend, "search_path", lambda: str(directory))
     monkeypatch.setattr(backend, "probe", lambda: backend.verdict(accessible=False))
-    return folder
+    return directory
 
 
 @pytest.fixture
@@ -41,8 +41,8 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     made: list[str] = []
 
     async def up(vms: VirtualMachines, _: object) -> None:
-        settings.save(vms.settings, vms.folder)
-        (vms.folder / "nodes.yaml").touch()
+        settings.save(vms.settings, vms.directory)
+        (vms.directory / "nodes.yaml").touch()
         made.append("up")
 
     async def destroy(*_: object) -> None:
@@ -61,13 +61,13 @@ def test_all_missing_prerequisites_are_named_at_once(programs: Path) -> None:
         backend.prepare(3, print)
 
 
-def test_vagrant_is_asked_for_its_plug_in(programs: Path) -> None:
+def test_vagrant_is_asked_for_its_plugin(programs: Path) -> None:
     vagrant(programs, "No plugins installed.")
     with pytest.raises(MissingError, match="vagrant plugin install vagrant-libvirt"):
         backend.prepare(3, print, box="a/box")
 
 
-def test_the_host_check_asks_vagrant_itself_for_the_libvirt_plug_in(programs: Path) -> None:
+def test_the_host_check_asks_vagrant_itself_for_the_libvirt_plugin(programs: Path) -> None:
     (programs / "id").write_text("#!/bin/sh\necho 1000\n")  # an ordinary user installs nothing
     (programs / "id").chmod(0o755)
     script = Path(__file__).parents[4] / ".ci" / "host"
@@ -106,14 +106,14 @@ def test_machines_that_a_command_brought_up_are_removed_after_an_error_too(calls
         assert calls == ["up"]
         raise KeyboardInterrupt
     assert calls == ["up", "down"]
-    assert not settings.cluster_folder().exists()
+    assert not settings.cluster_directory().exists()
 
 
 def test_machines_that_the_user_brought_up_stay(calls: list[str]) -> None:
-    settings.save(PLAIN, settings.cluster_folder())
+    settings.save(PLAIN, settings.cluster_directory())
     with pytest.raises(UsageError, match="has not finished"), VagrantBackend().provision(3, print):
         pass
-    (settings.cluster_folder() / "nodes.yaml").touch()
+    (settings.cluster_directory() / "nodes.yaml").touch()
     with VagrantBackend().provision(3, print):
         pass
     with (
@@ -126,7 +126,7 @@ def test_machines_that_the_user_brought_up_stay(calls: list[str]) -> None:
 
 def test_the_machines_of_a_killed_command_are_replaced(calls: list[str]) -> None:
     left = VagrantSettings(nodes=1, provider=Provider.LIBVIRT, box="a/box", temporary=True)
-    settings.save(left, settings.cluster_folder())
+    settings.save(left, settings.cluster_directory())
     with VagrantBackend().provision(3, print):
         assert calls == ["down", "up"]
 
@@ -153,10 +153,10 @@ def test_one_command_at_a_time_has_the_machines(monkeypatch: pytest.MonkeyPatch)
 
 def test_machines_do_not_outlive_their_private_hypervisor() -> None:
     ended = VagrantSettings(nodes=3, provider=Provider.LIBVIRT, box="/a.box", private=True)
-    settings.save(ended, settings.cluster_folder())
+    settings.save(ended, settings.cluster_directory())
     assert lifecycle.existing() is None
     assert lifecycle.remove(print)
-    assert not settings.cluster_folder().exists()
+    assert not settings.cluster_directory().exists()
 
 
 def test_without_kvm_three_modes_and_five_failures_run_by_default(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -41,10 +41,10 @@ def test_the_settings_are_passed_to_vagrant_in_its_environment(tmp_path: Path) -
     assert environment["VAGRANT_DEFAULT_PROVIDER"] == "virtualbox"
 
 
-def console(folder: Path, name: str) -> list[str]:
-    return VirtualMachines(VagrantSettings(nodes=2, provider=Provider.LIBVIRT, box="a/box"), folder).console(
-        name
-    )
+def console(directory: Path, name: str) -> list[str]:
+    return VirtualMachines(
+        VagrantSettings(nodes=2, provider=Provider.LIBVIRT, box="a/box"), directory
+    ).console(name)
 
 
 def test_the_console_tail_has_the_last_lines_without_blank_ones(tmp_path: Path) -> None:

@@ -47,16 +47,16 @@ def test_a_variant_differs_from_the_store_only_by_its_edits() -> None:
         "pool.submit(planting.code_of, name).result()",
     ],
 )
-def test_the_folder_of_a_variant_ends_with_its_process(made: str) -> None:
+def test_the_directory_of_a_variant_ends_with_its_process(made: str) -> None:
     code = (
         "import sys; from concurrent.futures import ProcessPoolExecutor as Pool\n"
         "from nodes.systems import planting\n"
         f"name = sys.argv[1]\nwith Pool(1) as pool: print({made})"
     )
     done = subprocess.run([sys.executable, "-c", code, ANY.name], capture_output=True, text=True, check=True)
-    folder = Path(done.stdout.strip())
-    assert folder.name.startswith("acked-")
-    assert not folder.exists()
+    directory = Path(done.stdout.strip())
+    assert directory.name.startswith("acked-")
+    assert not directory.exists()
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_a_variant_is_loaded_beside_the_store() -> None:
     assert theirs.Mode is load(code, "settings").Mode is not ours.Mode
 
 
-def test_a_loaded_variant_survives_the_removal_of_its_folder(tmp_path: Path) -> None:
+def test_a_loaded_variant_survives_the_removal_of_its_directory(tmp_path: Path) -> None:
     package = tmp_path / "nodes" / "reference"
     package.mkdir(parents=True)
     (package / "__init__.py").write_text("")

@@ -48,7 +48,7 @@ SHOWN_WITHOUT_FAULTS = {
 
 
 def run(
-    folder: Path, bug: Bug | None = None, *, span_s: float = 1.0, faults: tuple[FaultStep, ...] = ()
+    directory: Path, bug: Bug | None = None, *, span_s: float = 1.0, faults: tuple[FaultStep, ...] = ()
 ) -> RunResult:
     where = bug.where if bug else None
     planted = {"bug": bug.name} if bug else {}
@@ -65,7 +65,7 @@ def run(
         seed=1,
         faults=faults,
     )
-    return lifecycle.perform(Recording(folder, scenario))
+    return lifecycle.perform(Recording(directory, scenario))
 
 
 @pytest.mark.parametrize("bug", sample(BUGS.values(), list(BUGS.values())[::12]), ids=lambda bug: bug.name)
@@ -73,7 +73,7 @@ def test_the_store_works_with_each_bug_while_nothing_happens(bug: Bug, tmp_path:
     result = run(tmp_path, bug)
     assert result.error is None
     assert result.acknowledged > 50
-    assert result.deaths == ()
+    assert result.unexpected_exits == ()
     if bug.name not in SHOWN_WITHOUT_FAULTS:
         assert result.verdict is Verdict.PASSED, [check.summary for check in result.checks]
     assert result.system == f"reference with the planted bug {bug.name}"
@@ -103,7 +103,7 @@ def test_every_page_of_a_run_names_the_planted_bug(tmp_path: Path) -> None:
     result = run(tmp_path, BUGS["half-is-a-quorum"])
     name = "reference with the planted bug half-is-a-quorum"
     assert name in "".join(summary_text.lines(result))
-    assert summary.summarise(result, folder=None).system == name
+    assert summary.summarise(result, directory=None).system == name
     assert name in run_page.write_run(Recording(tmp_path)).read_text()
 
 

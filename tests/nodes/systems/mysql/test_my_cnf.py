@@ -17,7 +17,7 @@ OLD_WORDS = SEMI_SYNC.replace("source", "master").replace("replica", "slave")
 
 
 @pytest.fixture(autouse=True)
-def in_an_empty_folder(tmp_path, monkeypatch):
+def in_an_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
@@ -80,12 +80,12 @@ def test_no_server_gets_an_option_that_could_do_harm_or_break_the_cluster(line):
         ("plugin_load_add = own.so\nown_path = /a\ndatdir = /a", ["datdir"]),
     ],
 )
-def test_the_server_is_asked_about_left_out_names_that_neither_it_nor_a_plug_in_may_know(text, asked):
+def test_the_server_is_asked_about_left_out_names_that_neither_it_nor_a_plugin_may_know(text, asked):
     listing = "  -h, --datadir=name  Path\n  --skip-networking   No TCP\n  --slave-load-tmpdir=name \n"
     assert unlisted_options(MYSQL, read(text), listing, "8.4.2") == asked
 
 
-def test_only_the_plug_ins_of_semi_sync_are_taken_from_a_list():
+def test_only_the_plugins_of_semi_sync_are_taken_from_a_list():
     taken = read('plugin-load = "audit.so;rpl_semi_sync_master=semisync_master.so"').taken
     assert [each.value for each in taken] == ["", "rpl_semi_sync_master=semisync_master.so"]
 
@@ -160,5 +160,5 @@ def test_each_replica_that_the_source_waits_for_is_a_copy():
 def test_the_advice_of_an_endless_time_out_names_the_known_stalls(kind, text):
     made = system(text, kind)
     (risk,) = (each for each in made.risks() if each.setting.endswith("_timeout"))
-    said = " ".join(made.procedure(risk.remedy).afterwards)
+    said = " ".join(made.procedure(risk.fix).afterwards)
     assert ("case 13g" in said, "case 13h" in said) == (True, kind is MariaDBSystem)

@@ -45,7 +45,7 @@ class RedisSystem(System):
 
     name = "redis"
     modes = (Mode.ASYNC,)
-    timeouts = ()  # without Sentinel and min-replicas-to-write, no time-out changes who acknowledges or leads
+    timeouts = ()  # without Sentinel and min-replicas-to-write, no timeout changes who acknowledges or leads
 
     def __init__(self, config: SystemConfig) -> None:
         super().__init__(config)
@@ -56,7 +56,7 @@ class RedisSystem(System):
         self._primary = config.nodes[0]
 
     def contract(self) -> Contract:
-        """Return what Redis promises: nothing beyond the primary's disk."""
+        """Return what Redis guarantees: nothing beyond the primary's disk."""
         return contract_for(Mode.ASYNC, self.config.nodes, failover=Failover.MANUAL)
 
     async def start(self, machine: Machine) -> None:

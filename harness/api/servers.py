@@ -113,7 +113,7 @@ def cannot_connect(server: str, error: BaseException) -> OperationFailed:
         error = error.__cause__
     # asyncio replaces the usual words for a refused connection by "Connect call failed".
     reason = os.strerror(error.errno) if isinstance(error, ConnectionError) and error.errno else str(error)
-    return OperationFailed(f"can't connect to {server}: {reason or type(error).__name__}")
+    return OperationFailed(f"cannot connect to {server}: {reason or type(error).__name__}")
 
 
 async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:

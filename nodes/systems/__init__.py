@@ -1,1 +1,1 @@
-"""What the engine needs to know of each system: how to start it, talk to it and read its evidence."""
+"""The built-in adapters. Each one starts a system under test, provides its clients and reports its state."""

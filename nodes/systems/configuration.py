@@ -1,8 +1,8 @@
-"""Reads a user's configuration files, and merges them with Acked's own values and a scenario's `parameters`.
+"""Reads a user's database configuration files, and merges them with Acked's values and a scenario's `parameters`.
 
-No server ever runs on the user's file. A `Dialect` says which options are harmless, and the adapter writes those
-into a file of its own. Of all other options only the names are kept. Where leaving an option out would
-change the answer, a `Rule` refuses the file or warns beside the verdict.
+A server never runs on the user's file itself. A `Dialect` describes which options are safe to copy, and the
+adapter writes those options into a new file. For all other options, Acked keeps only the name. If omitting an
+option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
 """
 
 import os
@@ -26,39 +26,45 @@ from harness.api import (
 )
 from harness.api.servers import ServerOptions, check_parameter
 
-MOST_BYTES = 1 << 20
-MOST_FILES = 200
+MAX_BYTES = 1 << 20
+MAX_FILES = 200
 
-LEFT_ALONE = (
+PRIMARY_WITHOUT_REPLICAS = (
     *("primary-isolated", "replicas-down", "replicas-stopped"),
     *("primary-paused", "logs-diverge", "stale-node-returns"),
 )
-"""The failures in which a primary gets writes without any replica, and loses its role."""
-FAILOVERS = ("primary-destroyed", *LEFT_ALONE, "replica-lags", "flush-pending", "replica-rebuilt")
-"""The failures in which a replica replaces the primary without a switchover."""
+"""The scenarios in which a primary receives writes while it has no replica, and is then replaced."""
+FAILOVERS = (
+    "primary-destroyed",
+    *PRIMARY_WITHOUT_REPLICAS,
+    "replica-lags",
+    "flush-pending",
+    "replica-rebuilt",
+)
+"""The scenarios in which a replica replaces the primary without a switchover."""
 POWER_CUTS = ("all-lose-power", "flush-fails")
-"""The failures in which the primary returns without what it had not flushed."""
+"""The scenarios in which the primary restarts without the data that it had not flushed."""
 RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
-"""The failures in which the primary returns without what it had only in its own memory."""
+"""The scenarios in which the primary restarts without the data that was only in the memory of its process."""
 
 FLUSH_STEP = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
 """The last step of a fix that turns flushing on."""
 
 WORD = r"[\w.+-]{1,40}"
-"""The pattern of a choice."""
+"""The pattern of a value that is a single keyword, such as `remote_write`."""
 
 ON = "on|1|y|ye|yes|t|tr|tru|true"
 OFF = "off?|0|no?|f|fa|fal|fals|false"
 
-ALONE = "Change that, or test this server alone with --nodes 1"
-"""The way on from a file with which nothing replicates."""
+SINGLE_NODE_ADVICE = "Change that, or test this server alone with --nodes 1"
+"""The advice for a configuration file that prevents replication."""
 
 _PLAIN = r"[+-]?\.?[0-9][0-9.]{0,24} ?[a-z]{0,3}|on|off?|y|yes|n|no|t|true|f|false"
 _NEVER_PLAIN = (
     r".*(pass|secret|token|auth|ssl|tls|socket).*"
     r"|(.*[_.-])?(key|user|host|address|port|command|cmd|path|directory)|.*(dir|file|name)"
 )
-"""The names of texts and addresses, whose values may look like numbers: `requirepass 1234`."""
+"""Options whose values are private text, even if they look like numbers, as in `requirepass 1234`."""
 
 
 class Include(Struct, frozen=True):
@@ -71,65 +77,69 @@ class Include(Struct, frozen=True):
 
 
 class Rule(Struct, frozen=True, kw_only=True):
-    """Something that Acked can't reproduce: an option with one of these `names` and `values`, which are patterns.
-
-    With a `way_on` Acked refuses the file, and otherwise it warns. Both messages continue the option's name with
-    the `effect`. A rule about `replicas` ignores a single node. The last line of an option decides, unless the
-    option `repeats`. The rule lapses if the file gives one of the options `unless` a value that meets no rule.
-    An option that no rule names must be on for that.
-    """
+    """Matches an option that Acked cannot reproduce, and either rejects the file or causes a warning."""
 
     names: str
+    """The pattern of the option's name."""
     values: str = ".+"
+    """The pattern of the option's value."""
     effect: str
-    way_on: str = ""
+    """What the option does. The message consists of the option's name, followed by this text."""
+    advice: str = ""
+    """What the user should do. If this is set, the file is rejected. Otherwise Acked only warns."""
     replicas: bool = False
+    """Whether the rule applies only to clusters with replicas."""
     repeats: bool = False
+    """Whether every line that sets the option counts. Otherwise only the last line does."""
     unless: tuple[str, ...] = ()
+    """Options that disable this rule if the file gives one of them a value that matches no rule.
+
+    If no rule mentions such an option, its value must be true.
+    """
 
 
 def place_rules(*, directories: str, address: str) -> dict[str, Rule]:
-    """Return the rules for the options that say where a server keeps its data, and where it listens."""
+    """Return the rules for the options that set a server's data directories and its listen address."""
     return {
         "memory": Rule(
             names=directories,
             values="/(dev/shm|(var/)?run(?!/media))(/.*)?",
             effect="is in memory, so no flush reaches a disk",
-            way_on="Name a directory on a disk",
+            advice="Name a directory on a disk",
         ),
         "loopback": Rule(
             names=address,
             values=r"(-?(localhost|127\.[0-9.]+|::1)([ ,]+|$))*",
-            effect="lets no replica on another host connect. Acked's nodes listened on their own addresses",
+            effect="prevents replicas on other hosts from connecting. Acked's nodes used their own addresses",
             replicas=True,
         ),
     }
 
 
 class Dialect(Struct, frozen=True, kw_only=True):
-    """What Acked knows of one server's options. All patterns match a whole text, and ignore case.
+    """Describes the configuration options of one server. All patterns match the whole text, and ignore case.
 
-    An option is taken over if it is `durable`, is one of the `texts`, or has no value but a number or a boolean.
+    An option is copied if it is in `durable`, if it matches `texts`, or if its value is a number or a boolean.
     """
 
     parse: Callable[[Path, str], Iterable[ConfigLine | Include]]
     """Takes a file's path and text, and yields lines with canonical names. Raises UsageError."""
     canonical: Callable[[str], str]
-    """Returns the one spelling of a name."""
+    """Returns the canonical spelling of an option's name."""
     durable: Mapping[str, str]
-    """The options that bear on durability, with the defaults that count until a server has been asked."""
+    """The options that affect durability, with the defaults to assume until a server reports its values."""
     texts: Mapping[str, str]
-    """The pattern of the harmless values, by a pattern of names. A durable option is otherwise a `WORD`."""
+    """Maps a pattern of names to the pattern of their safe values. Other durable options must match `WORD`."""
     left_out: str
-    """The pattern of the names that would break the cluster."""
+    """The pattern of the options that are omitted because they would break the test cluster."""
     needed: Mapping[str, str]
-    """What Acked needs to clone, compare and reach nodes. Only a scenario's `parameters` change it."""
+    """The values that Acked needs to clone, compare and reach nodes. Only `parameters` can override them."""
     reserved: tuple[str, ...]
-    """What the adapter sets for each node. A scenario's `parameters` can't change it."""
+    """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
-    """What Acked refuses or warns of. The first rule that fits a line applies."""
+    """The rules that reject a file or cause a warning. The first rule that matches a line applies."""
     persisted: str = ""
-    """The name of the file in which the server keeps an operator's changes. It goes over all other files."""
+    """The name of the file in which the server stores changes made at run time. It overrides all other files."""
     booleans: tuple[str, str] = ("off", "on")
 
     def read(self, files: Sequence[Path]) -> Configuration:
@@ -139,7 +149,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
         return replace(self.read_in_order(files), beside=tuple(map(str, beside)))
 
     def find_persisted(self, files: Sequence[Path]) -> list[Path]:
-        """Return the `persisted` files that lie beside these files, unless one is among them."""
+        """Return the `persisted` files in the directories of `files`, unless `files` already includes one."""
         if not self.persisted or any(file.name == self.persisted for file in files):
             return []
         return list(filter(os.path.lexists, dict.fromkeys(file.parent / self.persisted for file in files)))
@@ -161,27 +171,27 @@ class Dialect(Struct, frozen=True, kw_only=True):
             left_out={line.name: line.origin for line in others},
             loose=tuple(line.name for line in others if line.loose),
             from_host=tuple(from_host),
-            watched=tuple(self._watched(line for line in lines if isinstance(line, ConfigLine))),
+            watched=tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine))),
         )
 
-    def _watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
-        """Yield the lines that rules are about. A value may be a secret, so the name of its rule replaces it."""
+    def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
+        """Yield the lines that are relevant to rules. A value may be secret, so the rule's name replaces it."""
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
             met = next((key for key, rule in rules.items() if _matches(rule.values, value)), None)
-            excuses = is_on(value) and any(line.name in rule.unless for rule in self.rules.values())
-            if met or excuses or not all(rule.repeats for rule in rules.values()):
+            disables_rule = is_on(value) and any(line.name in rule.unless for rule in self.rules.values())
+            if met or disables_rule or not all(rule.repeats for rule in rules.values()):
                 yield replace(line, value=met)
 
     def _lines(
         self, file: Path, named_at: str, opened: list[Path], home: Path
     ) -> Iterator[ConfigLine | Include]:
-        """Yield the options, and each include that leads to this host's own files and not into `home`."""
+        """Yield the options, and also each include that refers to a file of this host outside `home`."""
         opened.append(file)
-        if len(opened) > MOST_FILES:
+        if len(opened) > MAX_FILES:
             raise UsageError(
-                f"{named_at}: more than {MOST_FILES} files are included; does one include itself?"
+                f"{named_at}: more than {MAX_FILES} files are included; does one include itself?"
             )
         for line in self.parse(file, _text_of(file, named_at)):
             if isinstance(line, ConfigLine):
@@ -193,7 +203,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
                 yield from self._lines(included, f"{line.origin}: the included file", opened, home)
 
     def _is_harmless(self, line: ConfigLine) -> bool:
-        """Leaving out a durable option would change the answer, so a strange value of one is refused."""
+        """Return whether a line is safe to copy. Raises UsageError for an invalid value of a durable option."""
         name, value = line.name, line.value
         pattern = next((values for names, values in self.texts.items() if _matches(names, name)), None)
         if name in self.durable:
@@ -208,10 +218,10 @@ class Dialect(Struct, frozen=True, kw_only=True):
 
 
 class Parameters:
-    """The options of a run's servers. Raises SettingError.
+    """The merged options of the servers in a run. The constructor raises SettingError.
 
-    A scenario's `parameters` go over the user's files, and those over what Acked needs. Acked's `presets` count
-    only without files. In `parameters`, a list repeats an option, and an empty value is a bare option.
+    A scenario's `parameters` override the user's files, which override the values that Acked needs. The `presets`
+    apply only if there are no files. In `parameters`, a list repeats an option, and null sets it without a value.
     """
 
     def __init__(
@@ -223,7 +233,7 @@ class Parameters:
         layers = (
             [ConfigLine(name, value, "Acked") for name, value in dialect.needed.items()],
             files.taken if files else own,
-            *(self._given(str(name), value) for name, value in options.parameters.items()),
+            *(self._parse_parameter(str(name), value) for name, value in options.parameters.items()),
         )
         self.lines: list[ConfigLine] = []
         """What to write into the server's file, in this order."""
@@ -237,19 +247,21 @@ class Parameters:
         answers = files.answers if files else ()
         current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
         self.values = {**dialect.durable, **self.written, **current}
-        """What to derive a contract from: the server's answer, unless there is none or the option has changed."""
-        self.met = self._rules_met(config, {dialect.canonical(str(name)) for name in options.parameters})
-        """The name of the rule that applies to an option, by the option's name."""
+        """The effective values. A value that the server reported wins, unless the option has changed since."""
+        self.matched_rules = self._match_rules(
+            config, {dialect.canonical(str(name)) for name in options.parameters}
+        )
+        """Maps the name of an option to the name of the warning rule that it matches."""
 
     def cite(self, name: str) -> str:
-        """Return an option's name after its file and line. An option that nobody has set gets the files' names."""
+        """Return "FILE:LINE: NAME" for an option. If no line sets the option, list all files instead."""
         files = self._files or Configuration(files=("the scenario",))
         own = (line for line in self.lines if line.origin != "Acked")
         origins = {**files.left_out, **{line.name: line.origin for line in (*files.watched, *own)}}
         return f"{origins.get(name, ', '.join(files.files))}: {name}"
 
     def refusal(self, name: str, why: str) -> SettingError:
-        """Return the error for an option. `why` continues the option's name."""
+        """Return the error that rejects an option. The message is the option's name, followed by `why`."""
         if self._files:
             return SettingError("config", f"{self.cite(name)} {why}")
         return SettingError("parameters", f"{name} {why}")
@@ -261,26 +273,28 @@ class Parameters:
             raise self.refusal(name, f"{why}. Add --nodes {needed + 1}")
 
     def force(self, name: str, value: str, why: str) -> None:
-        """Give the servers Acked's own value of an option. `why` completes its origin."""
+        """Override an option with Acked's own value. `why` is reported as part of the value's origin."""
         self.lines[:] = (line for line in self.lines if line.name != name)
         self.lines.append(ConfigLine(name, value, f"Acked, {why}"))
         self.written[name] = self.values[name] = value
 
     def deployment(self, cluster: Iterable[str], warnings: Iterable[str]) -> Deployment:
-        """Complete an adapter's sentences with those that follow from the files and the rules."""
+        """Return the adapter's description and warnings, together with those about the files and rules."""
         files, rules = self._files or Configuration(files=()), self._dialect.rules
         read = (
-            f"Acked also read {each}, which lies beside your file and overrides it." for each in files.beside
+            f"Acked also read {each}, which is next to your file and overrides it." for each in files.beside
         )
         foreign = (
             f"{origin} includes an absolute path, so Acked read this host's files and not yours."
             for origin in files.from_host
         )
-        ruled = (f"{self.cite(name)} {rules[key].effect}." for name, key in self.met.items())
-        return Deployment((*cluster, *read), (*warnings, *ruled, *foreign))
+        rule_warnings = (
+            f"{self.cite(name)} {rules[key].effect}." for name, key in self.matched_rules.items()
+        )
+        return Deployment((*cluster, *read), (*warnings, *rule_warnings, *foreign))
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
-        """Implement `System.settings` with what a server has `shown`. The adapter sets the options `by_role`."""
+        """Implement `System.settings`. `shown` has the server's values, and `by_role` depend on a node's role."""
         origins = {
             **dict.fromkeys(by_role, "Acked, by the node's role"),
             **{e.name: e.origin for e in self.lines},
@@ -293,8 +307,8 @@ class Parameters:
             if name in shown
         ]
 
-    def _rules_met(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
-        """Return the rules that warn, and raise the first refusal. A `given` option meets no rule."""
+    def _match_rules(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
+        """Return the matching rules that warn, or raise SettingError. Options in `given` are exempt."""
         watched, met = config.configuration.watched if config.configuration else (), {}
         last = {line.name: line for line in watched}
         harmless = {name for name, line in last.items() if line.value is None}
@@ -303,12 +317,12 @@ class Parameters:
                 continue
             in_force = (rule.repeats or line is last[line.name]) and harmless.isdisjoint(rule.unless)
             if in_force and (len(config.nodes) > 1 or not rule.replicas):
-                if rule.way_on:
-                    raise SettingError("config", f"{line.origin}: {line.name} {rule.effect}. {rule.way_on}")
+                if rule.advice:
+                    raise SettingError("config", f"{line.origin}: {line.name} {rule.effect}. {rule.advice}")
                 met[line.name] = str(line.value)
         return met
 
-    def _given(self, spelled: str, values: object) -> list[ConfigLine]:
+    def _parse_parameter(self, spelled: str, values: object) -> list[ConfigLine]:
         dialect, lines = self._dialect, []
         name, loose = dialect.canonical(spelled), spelled.lower().startswith(("loose-", "loose_"))
         for value in values if isinstance(values, list | tuple) else [values]:
@@ -326,7 +340,7 @@ def parameters_of(fix: Fix) -> dict[str, object]:
 
 
 def roles(nodes: Sequence[str], replica: str = "replica") -> str:
-    """Say with which roles the nodes of a cluster begin. `replica` is the server's word."""
+    """Describe the initial roles of the nodes. `replica` is the server's term for a replica, such as "standby"."""
     if len(nodes) == 1:
         return f"Cluster: {nodes[0]} alone, without a {replica}."
     return (
@@ -344,7 +358,7 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _copy_in(home: Path, path: Path) -> Path | None:
-    """Return where the user has put what a production file includes, or None. The longest end of a path wins."""
+    """Find the user's copy of an included file in `home`, preferring the longest matching suffix of `path`."""
     if not path.is_absolute() or path.is_relative_to(home.absolute()):
         return path
     copies = (home.joinpath(*path.parts[first:]) for first in range(1, len(path.parts)))
@@ -361,7 +375,7 @@ def _included(line: Include) -> list[Path]:
             )
         return [line.path] if not line.optional or line.path.exists() else []
     except (OSError, ValueError):
-        raise UsageError(f"{line.origin}: the included files can't be listed; copy them, too") from None
+        raise UsageError(f"{line.origin}: the included files cannot be listed; copy them, too") from None
 
 
 def _text_of(file: Path, named_at: str) -> str:
@@ -369,10 +383,10 @@ def _text_of(file: Path, named_at: str) -> str:
         if not stat.S_ISREG(file.stat().st_mode):
             raise UsageError(f"{named_at} is not a regular file")
         with file.open("rb") as opened:
-            data = opened.read(MOST_BYTES + 1)
+            data = opened.read(MAX_BYTES + 1)
     except (OSError, ValueError) as error:
         reason = os.strerror(error.errno or 0) if isinstance(error, OSError) else "its name is not valid"
-        raise UsageError(f"{named_at} can't be read: {reason}") from None
-    if len(data) > MOST_BYTES:
-        raise UsageError(f"{named_at} has more than {MOST_BYTES:,} bytes")
+        raise UsageError(f"{named_at} cannot be read: {reason}") from None
+    if len(data) > MAX_BYTES:
+        raise UsageError(f"{named_at} has more than {MAX_BYTES:,} bytes")
     return data.decode("utf-8-sig", errors="replace").replace("\r\n", "\n")

@@ -1,6 +1,6 @@
 """etcd as a system under test, through the JSON gateway of its v3 API (docs/reference/systems.md).
 
-Each element of a list is a key of its own, `LIST/ELEMENT`. The revisions of the keys give the order of the list.
+Each element of a list is stored as a separate key, `LIST/ELEMENT`. The keys' revisions give the list's order.
 """
 
 import base64
@@ -41,7 +41,7 @@ _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-in
 
 
 class EtcdClient:
-    """A client of one member. A follower forwards writes to the leader, so their replies name no node."""
+    """A client of one member. Followers forward writes to the leader, so the reply to a write names no node."""
 
     def __init__(self, machine: Machine, *, port: int, guarded: bool = False) -> None:
         self._machine = machine
@@ -65,7 +65,7 @@ class EtcdClient:
         return Reply(value=_elements(await self.call("kv/range", **_range(key))), node=self._machine.name)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
-        """Make a linearizable read, which meets every bound."""
+        """Make a linearizable read, which satisfies any limit on the lag."""
         return await self.get(key)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
@@ -81,7 +81,7 @@ class EtcdClient:
         await self._http.close()
 
     async def call(self, method: str, **request: Any) -> dict[str, Any]:
-        """Send one request. An error from etcd is no definite failure: the proposal may still be committed."""
+        """Send one request. After an error from etcd the outcome is unknown: the proposal may still commit."""
         try:
             async with self._http.post(f"/v3/{method}", json=request) as response:
                 answer: dict[str, Any] = await response.json()
@@ -117,11 +117,11 @@ class EtcdSystem(SystemWithBuild):
         self._parameters = server_parameters(options, _RESERVED)
         self.ports = options.chosen_ports(client=2379, peer=2380)
         election = server_timeout(self._parameters, "election-timeout", unit_s=0.001, default=1000)
-        self.timeouts = (election, Timeout("the longest drawn election timeout", 2 * election.seconds))
+        self.timeouts = (election, Timeout("the longest random election timeout", 2 * election.seconds))
         self._formed = False
 
     def contract(self) -> Contract:
-        """Guarantee the disks of a majority, and linearizable reads."""
+        """Return the contract: writes are on the disks of a majority, and reads are linearizable."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
@@ -129,7 +129,7 @@ class EtcdSystem(SystemWithBuild):
         return describe_given(self._parameters, presets={}, defaults=_DEFAULTS)
 
     async def start(self, machine: Machine) -> None:
-        """Start a member. A node that has lost its disk joins as a new member, if the others have a quorum."""
+        """Start a member. A node with an empty disk joins as a new member, if the other members have a quorum."""
         data = f"{machine.directory}/etcd"
         if self._formed and not await machine.exists(f"{data}/member/wal"):
             await until(f"the cluster to admit {machine.name}", lambda: self._replace_member(machine))
@@ -149,7 +149,7 @@ class EtcdSystem(SystemWithBuild):
         await machine.start("etcd", [self._build.current(machine, "etcd"), *arguments])
 
     async def form(self) -> None:
-        """Wait until the first node leads."""
+        """Wait until the first node is the leader."""
         await until("a leader", self._lead_first, timeout_s=None)
         self._formed = True
 
@@ -168,7 +168,7 @@ class EtcdSystem(SystemWithBuild):
         return str((await self._ask(node, "maintenance/status"))["version"])
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Ask the leader to hand over to `node`. etcd can't be forced."""
+        """Ask the leader to transfer leadership to `node`. `force` has no effect."""
         member = (await self._ask(node, "maintenance/status"))["header"]["member_id"]
         await self._ask(await self._leader(), "maintenance/transfer-leadership", targetID=member)
 
@@ -212,7 +212,7 @@ class EtcdSystem(SystemWithBuild):
 
 def _elements(answer: Mapping[str, Any]) -> list[int]:
     entries = sorted(answer.get("kvs", ()), key=lambda entry: int(entry["create_revision"]))
-    # A put that was applied twice has version 2, and shows as a repeated element.
+    # A put that was applied twice has version 2, and is reported as a duplicate element.
     return [
         int(base64.b64decode(entry["key"]).rpartition(b"/")[2])
         for entry in entries

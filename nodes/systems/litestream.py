@@ -1,7 +1,7 @@
 """SQLite with Litestream as a system under test (docs/reference/systems.md).
 
-One node has the database. Litestream copies it to a directory that is not on the node's disk, and the node
-restores the database from that directory after a lost disk.
+The database is on a single node. Litestream replicates it to a directory outside that node's disk. If the disk is
+destroyed, the node restores the database from that directory.
 """
 
 import json
@@ -97,7 +97,7 @@ class LitestreamSystem(SystemWithBuild):
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)
-        else:  # beside the disk: a lost disk spares the directory, and it is removed with the machine
+        else:  # outside the disk, so the directory survives a disk loss but is removed with the machine
             self._replica = f"{machine.directory}-replica"
 
     async def start(self, machine: Machine) -> None:
@@ -117,7 +117,7 @@ class LitestreamSystem(SystemWithBuild):
     async def status(self, node: str) -> NodeStatus:
         """Return the number of rows."""
         if self._process is None or self._process.returncode is not None:
-            raise NodeError(f"{node}: litestream does not run")
+            raise NodeError(f"{node}: litestream is not running")
         (rows,) = await SqliteProgramClient(self._machine).execute("SELECT count(*) FROM elements;")
         return NodeStatus(role=Role.PRIMARY, applied=rows)
 

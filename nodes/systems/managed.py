@@ -1,7 +1,7 @@
-"""A PostgreSQL or MariaDB service of which Acked knows only the connection string.
+"""The system `managed`: a hosted PostgreSQL or MariaDB service that Acked reaches only by its connection string.
 
-The endpoint counts as one node, whichever server is behind it. The run creates one table with a random name, and
-drops it in the end.
+The endpoint is treated as one node, whichever server is behind it. A run creates one table with a random name,
+and drops the table when it ends.
 """
 
 import os
@@ -28,16 +28,15 @@ from nodes.systems.sql.connections import AdminPool, SqlClient
 
 
 class _Dialect(NamedTuple):
-    """`connect` takes the URL and the table. `identity` returns no row on a server that takes no writes.
-
-    Otherwise it returns "NAME|START|UPTIME". A restart changes the start and the uptime, and keeps the name.
-    """
+    """The driver and the statements for one type of server."""
 
     parse: Callable[[str], object]
     connect: Callable[[str, str], SqlClient]
+    """Takes the URL and the name of the table."""
     error: type[Exception]
     create_table: str
     identity: str
+    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. A restart keeps the NAME."""
     version: str
 
 
@@ -61,7 +60,7 @@ _POSTGRESQL = _Dialect(
     connect=lambda url, table: postgresql.PostgresClient(url, table=table),
     error=psycopg.Error,
     create_table=postgresql.CREATE_TABLE,
-    # Only a privileged user sees the directory. The timeline is no help: Patroni raises it at a plain restart.
+    # Only a privileged user sees the directory. The timeline is not used: Patroni increments it on a restart.
     identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(),"
     " (SELECT ' in ' || setting FROM pg_settings WHERE name = 'data_directory'), '|', started, '|',"
     " extract(epoch FROM clock_timestamp() - started)) FROM pg_postmaster_start_time() AS started"
@@ -91,9 +90,9 @@ class _Options(api.Options, frozen=True):
 
 
 class ManagedSystem(api.System):
-    """A database that somebody else runs.
+    """A database service that is operated outside Acked.
 
-    Settings: `url`, or `url_env`, the environment variable that holds a URL with a password.
+    Set either `url` or, if the URL contains a password, `url_env`: the environment variable that contains it.
     """
 
     name = "managed"
@@ -117,7 +116,7 @@ class ManagedSystem(api.System):
         self._table = f"acked_{secrets.token_hex(6)}"
         self._created = False
         self._last_seen: tuple[str, str, float] | None = None
-        """The name and the start of the last server that took writes, and when Acked last asked that server."""
+        """The name and start time of the last writable server, and the time at which Acked last queried it."""
         self._namesake = ""
 
     def contract(self) -> api.Contract:
@@ -138,7 +137,7 @@ class ManagedSystem(api.System):
         self._dialect = dialect
 
     async def start(self, machine: api.Machine) -> None:
-        """Start nothing: the service runs already."""
+        """Do nothing, because the service is already running."""
 
     async def form(self) -> None:
         await self._ask(self._dialect.create_table.format(table=self._table), timeout_s=WAIT_S)
@@ -149,14 +148,14 @@ class ManagedSystem(api.System):
         return NodeStatus(role=Role.PRIMARY if writable else Role.REPLICA)
 
     async def identity(self, node: str) -> str:
-        """Return the server's name, with a suffix if the server has taken over the name of another server.
+        """Return the server's name, with a suffix if it has replaced another server with the same name.
 
-        Servers can share a name, as behind a floating address. A server that already ran when its predecessor
-        last answered is certainly another one. Any later start may be a restart.
+        Servers can share a name, for example behind a floating address. If the current server was already running
+        when the previous one last answered, it is a different server. A later start time may be just a restart.
         """
         asked_s = time.monotonic()
         if not (answer := await self._ask(self._dialect.identity)):
-            raise NodeError("the server takes no writes")
+            raise NodeError("the server is read-only")
         name, start, uptime = str(answer).rsplit("|", 2)
         last_name, last_start, last_asked_s = self._last_seen or (name, start, asked_s)
         if name != last_name:
@@ -177,7 +176,7 @@ class ManagedSystem(api.System):
         return self.config.nodes[0]
 
     async def disconnect(self) -> None:
-        """Drop the run's table; raises NodeError with its name if it stays behind."""
+        """Drop the run's table. If that fails, raise a NodeError that names the table."""
         try:
             if self._created:
                 await self._ask(f"DROP TABLE IF EXISTS {self._table}")
@@ -185,7 +184,7 @@ class ManagedSystem(api.System):
             raise NodeError(f"the table {self._table} was not dropped: {error}") from error
 
     async def _ask(self, statement: str, *, timeout_s: float = 4.0) -> Any:
-        """Ask over a new connection, because an old one may still lead to the former primary."""
+        """Run a statement on a new connection, because an old one may still lead to the former primary."""
         pool = AdminPool("the endpoint", lambda: self.client(self.config.nodes[0]), self._dialect.error)
         try:
             return await pool.value(statement, timeout_s=timeout_s)
@@ -198,7 +197,7 @@ def _dialect_of(url: str) -> _Dialect | None:
 
 
 def _check_url(url: str, dialect: _Dialect) -> None:
-    """Refuse a malformed URL without quoting it. A driver's error would show parts of the password."""
+    """Reject a malformed URL without quoting it. The driver's own error could reveal parts of the password."""
     malformed = UsageError(
         "the URL is malformed: check its parameters, and percent-encode @ / ? # % in values"
     )
@@ -207,6 +206,6 @@ def _check_url(url: str, dialect: _Dialect) -> None:
     try:
         dialect.parse(url)
     except OSError as error:
-        raise UsageError(f"the URL's ssl-ca can't be read: {error.strerror}") from None
+        raise UsageError(f"the URL's ssl-ca cannot be read: {error.strerror}") from None
     except (ValueError, dialect.error):
         raise malformed from None

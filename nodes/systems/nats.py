@@ -1,8 +1,7 @@
-"""A NATS cluster with one stream that has a replica on every server.
+"""NATS JetStream as a system under test (docs/reference/systems.md).
 
-A JetStream client. Each list is one subject of one stream, and each element is a message.
-
-NATS JetStream as a system under test (docs/reference/systems.md).
+The cluster has one stream, with a replica on every server. Each list is a subject of that stream, and each
+element is a message.
 """
 
 import asyncio
@@ -59,7 +58,7 @@ DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
 _STREAM_NOT_FOUND = 10059
 _BATCH = 500
 _NO_TIMEOUT_S = 3600.0
-"""The driver demands a timeout, but the caller's own timeout should decide."""
+"""The driver requires a timeout. This one is long enough that the caller's timeout always expires first."""
 
 
 class NatsClient:
@@ -112,7 +111,7 @@ class NatsClient:
                 await connection.close()
 
     async def request(self, subject: str, body: object) -> dict[str, Any]:
-        """Send one JSON request. An error in the answer is no definite failure, unless the stream is unknown."""
+        """Send one JSON request. After an error reply the outcome is unknown, unless the stream does not exist."""
         connection = await self._connected()
         message = await connection.request(subject, json.dumps(body).encode(), timeout=_NO_TIMEOUT_S)
         answer: dict[str, Any] = json.loads(message.data)
@@ -140,7 +139,7 @@ class NatsClient:
         return self._connection
 
     async def _note(self, error: Exception) -> None:
-        """Keep the driver's error instead of logging it. After a failed connect it raises only "no servers"."""
+        """Store the driver's error instead of logging it. A failed connect itself raises only "no servers"."""
         self._error = error
 
     async def _read(self, key: str, *, batched: bool) -> list[int]:
@@ -212,7 +211,7 @@ class NatsSystem(SystemWithBuild):
 
     name = "nats"
     client_class = NatsClient
-    # No effect describes `remove_server`. It is not listed, so checkers treat its effects as unknown.
+    # No `Effect` describes `remove_server`. It is omitted here, so that checkers treat its effects as unknown.
     operations: Mapping[str, Collection[Effect]] = {
         "add_consumer": (),
         "flip_bit": (Effect.BIT_FLIPPED,),
@@ -234,12 +233,12 @@ class NatsSystem(SystemWithBuild):
                 raise SettingError("sync_interval", f"{interval!r} is neither always nor a time such as 2m")
             self._parameters["jetstream.sync_interval"] = interval
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
-        self.timeouts = (Timeout("the longest drawn election timeout", 9.0),) if count > 1 else ()
+        self.timeouts = (Timeout("the longest random election timeout", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
-        """Guarantee the disks of a majority. Direct gets may be stale."""
+        """Return the contract: writes are on the disks of a majority, and direct gets may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
         return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
@@ -253,14 +252,14 @@ class NatsSystem(SystemWithBuild):
         await super().setup(cluster)
 
     async def start(self, machine: Machine) -> None:
-        """Start a server. After a lost disk it has its old name, and fetches the stream from its peers."""
+        """Start a server. With an empty disk, it keeps its old name and fetches the stream from its peers."""
         path = f"{machine.directory}/nats.conf"
         if not await machine.exists(path):
             await write_file(machine, path, json.dumps(self._configuration(machine), indent=2))
         await machine.start("nats", [self._build.current(machine, "nats-server"), "--config", path])
 
     async def form(self) -> None:
-        """Create the stream and wait for its replicas. Then flush the disks, as if the stream were old."""
+        """Create the stream and wait for its replicas. Then flush the disks, so that its creation is durable."""
         nodes = self.config.nodes
         stream = {
             "name": STREAM,
@@ -277,7 +276,7 @@ class NatsSystem(SystemWithBuild):
     async def status(self, node: str) -> NodeStatus:
         """Return the role of the server's replica, and its last sequence number.
 
-        If the stream is gone, the metadata leader is the primary: it is the server that tells clients so.
+        If the stream no longer exists, the metadata leader counts as the primary, because it answers the clients.
         """
         report = await self._admin.monitor(node, "jsz?streams=true")
         stream = _stream_in(report)
@@ -306,7 +305,7 @@ class NatsSystem(SystemWithBuild):
         return self.config.nodes[turn % len(self.machines)]
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Ask the leader of the stream to step down in favour of `node`. NATS can't be forced."""
+        """Ask the leader of the stream to step down in favor of `node`. `force` has no effect."""
 
         async def step_down() -> bool:
             if await self._admin.stream_leader(node) == node:
@@ -343,7 +342,7 @@ class NatsSystem(SystemWithBuild):
             return False
 
         await until(f"{node} to lead the metadata", step_down)
-        return "says that it is the metadata leader"
+        return "reports that it is the metadata leader"
 
     async def remove_server(self, node: str, *, server: str) -> str:
         """Ask `node` to remove `server` from the cluster, as `nats server cluster peer-remove` does."""
@@ -357,7 +356,7 @@ class NatsSystem(SystemWithBuild):
         return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
 
     async def flip_bit(self, node: str, *, files: str) -> str:
-        """Flip one bit in the largest file whose path ends with the pattern `files`. The seed draws the bit."""
+        """Flip one bit, chosen by the seed, in the largest file whose path ends with the pattern `files`."""
         machine = self.machines[node]
         find = ("find", machine.directory, "-type", "f", "-size", "+0", "-path", f"*{files}")
         lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()
@@ -387,7 +386,7 @@ class NatsSystem(SystemWithBuild):
                 "routes": [
                     f"nats://{endpoint(each, self.ports['cluster'])}" for each in self.machines.values()
                 ],
-                # Any replica may answer a direct get. Kept off the routes, it reads this server's own replica.
+                # Any replica may answer a direct get. Blocking it on the routes makes each read local.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             }
         for path, value in self._parameters.items():

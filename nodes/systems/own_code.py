@@ -1,6 +1,6 @@
-"""Runs Acked's own servers on machines: in place, or from a copy on a machine that can't see Acked's files.
+"""Runs Acked's own servers (the reference store, the file mirror and the SQLite server), and sends them requests.
 
-A connection pool for status requests, of which a run makes dozens.
+A machine that can see Acked's source files runs them in place. Any other machine receives a copy.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
-    """Copy the files and directories `wanted` below `code`, and `more`, to the machines that need them."""
+    """Copy source code to remote machines: the paths `wanted` below `code`, and the extra files in `more`."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
         package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)
 
 
 def command(machine: Machine, code: str, module: str) -> tuple[list[str], dict[str, str]]:
-    """Return the argv and the environment that run a module, which `install` has taken from `code`."""
+    """Return the argv and the environment that run a module from `code`. Call `install` first."""
     if isinstance(machine, OwnFiles):
         argv = interpreter.command("-m", module, imports=Imports.GIVEN, python=machine.python)
         return argv, {"PYTHONPATH": machine.software}
@@ -34,7 +34,7 @@ def command(machine: Machine, code: str, module: str) -> tuple[list[str], dict[s
 
 
 async def _unpack(package: source_code.Package, machine: Machine) -> None:
-    assert isinstance(machine, OwnFiles), "other machines run the code in its place"
+    assert isinstance(machine, OwnFiles), "other machines run the code in place"
     archive = f"{machine.software}/code.zip"
     with Scratch() as directory:
         (directory / "code.zip").write_bytes(package.data)
@@ -44,9 +44,9 @@ async def _unpack(package: source_code.Package, machine: Machine) -> None:
 
 
 class KeptConnections:
-    """Sends requests to nodes, and keeps each connection for the next request to the same node.
+    """A connection pool that sends requests to nodes, and reuses each connection for the same node.
 
-    `greet` uses each new connection first.
+    If `greet` is given, it is called on each new connection before the first request.
     """
 
     def __init__(self, greet: Callable[[NodeConnection, Address], Awaitable[None]] | None = None) -> None:
@@ -54,7 +54,7 @@ class KeptConnections:
         self._idle: dict[Address, list[NodeConnection]] = {}
 
     async def ask(self, address: Address, body: dict[str, Any], *, timeout_s: float) -> dict[str, Any]:
-        """Return the answer to an idempotent request. If a kept connection is lost, retry on a new one.
+        """Return the answer to an idempotent request. If a pooled connection is broken, retry on a new one.
 
         `timeout_s` applies separately to each connect, each greeting and each answer. Raises OSError,
         TimeoutError or UnknownError.

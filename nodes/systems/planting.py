@@ -1,4 +1,4 @@
-"""Makes a copy of the source of the store or the mirror with a planted bug in it."""
+"""Creates a copy of the source code of the reference store or the file mirror that contains a planted bug."""
 
 import shutil
 from functools import cache
@@ -14,14 +14,14 @@ _NODES = Path(__file__).parents[1]
 
 
 class EditError(Exception):
-    """An edit no longer fits the source. Update the planted bug."""
+    """An edit no longer matches the source code. The definition of the planted bug must be updated."""
 
 
 def changed(text: str, edit: Edit) -> str:
     """Apply an edit to a module's text. Raises EditError unless `before` occurs exactly once."""
     found = text.count(edit.before)
     if found != 1:
-        raise EditError(f"{edit.module} has {found} times, instead of once: {edit.before!r}")
+        raise EditError(f"{edit.module} contains this text {found} times, instead of once: {edit.before!r}")
     return text.replace(edit.before, edit.after)
 
 
@@ -50,5 +50,5 @@ def source_tree(bug: Bug) -> Path:
 
 @cache
 def code_of(name: str) -> str:
-    """Return the directory for the bug called `name`. The first call creates the directory."""
+    """Return the directory of the source code with the bug `name`. The first call creates the directory."""
     return str(source_tree(bugs.BUGS.get(name) or BUGS[name]))

@@ -1,7 +1,7 @@
-"""A system without an adapter in Python (docs/how-to/write-an-adapter.md).
+"""Tests a system that is described by a YAML file instead of a Python adapter (docs/how-to/write-an-adapter.md).
 
-The settings say what never changes: a node's command, the ports, the timeouts and the contract. A client program
-answers the rest. Each request names its servers, so the program needs no state, and may crash and start again.
+The file gives the static facts: a node's command, the ports, the timeouts and the contract. All other requests go
+to a client program. Each request lists the servers, so the program needs no state and can be restarted.
 """
 
 import re
@@ -49,7 +49,7 @@ class _Options(Options, frozen=True, kw_only=True):
     ports: Annotated[dict[str, Any], Meta(description="all TCP ports of a node, by name")]
     timeouts: Annotated[
         dict[str, _Seconds],
-        Meta(description="the seconds of each timeout that changes who leads or acknowledges, by name"),
+        Meta(description="each timeout that affects failover or acknowledgements, in seconds, by name"),
     ]
     contract: Annotated[dict[str, Any], Meta(description="what the system guarantees beyond its mode")]
     requests: Annotated[
@@ -104,7 +104,7 @@ class ProgramSystem(System):
         _refuse_unknown("member", _placeholders(options.member), *known)
         _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
         self._program = ClientProgram([self._path(str(word)) for word in options.client])
-        self._formed, self._complaint, self._primary = False, "", config.nodes[0]
+        self._formed, self._last_error, self._primary = False, "", config.nodes[0]
         self._replaced: set[str] = set()
 
     def contract(self) -> Contract:
@@ -135,7 +135,7 @@ class ProgramSystem(System):
         )
 
     async def setup(self, cluster: Cluster) -> None:
-        """Start the client program, and copy the files that `start` names to machines that can't see them."""
+        """Start the client program, and copy the files that `start` names to machines that cannot see them."""
         await self._program.start()
         for machine in cluster.machines.values():
             own = self._placeholders_of(machine)
@@ -145,7 +145,7 @@ class ProgramSystem(System):
                     await output_of(machine, "chmod", "u+x", copy)
 
     async def start(self, machine: Machine) -> None:
-        """Run the command. Before a restart, the program may admit the node, and may add words to the command."""
+        """Start the server. Before a restart, the client program may readmit the node and add arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
         if stale := machine.name in self._replaced and machine.name in self.pinned and not blank:
@@ -154,20 +154,25 @@ class ProgramSystem(System):
             self._replaced.discard(machine.name)
         argv = [self._path(_fill(word, own), machine) for word in self._start_argv]
         if self._formed and not stale and "rejoin" in self._options.requests:
-            argv += await self._insist("rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank) or ()
+            argv += (
+                await self._ask_until_success(
+                    "rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank
+                )
+                or ()
+            )
         if blank:
             await output_of(machine, "mkdir", "-m", "700", own["directory"])
             await machine.flush(machine.directory)
         await machine.start("server", argv)
 
     async def form(self) -> None:
-        """Repeat the request until the servers answer."""
-        await self._insist("form", self.config.nodes[0], Any, None)
+        """Repeat the request `form` until it succeeds."""
+        await self._ask_until_success("form", self.config.nodes[0], Any, None)
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        if self._complaint and not self._formed:  # the message about a failed start quotes this
-            raise NodeError(f"`form` still fails: {self._complaint}")
+        if self._last_error and not self._formed:  # the message about a failed start quotes this
+            raise NodeError(f"`form` still fails: {self._last_error}")
         status: NodeStatus = await self._ask("status", node, _Status)
         return status
 
@@ -210,12 +215,14 @@ class ProgramSystem(System):
                 raise
             raise NodeError(f"{node}: {error}") from error
 
-    async def _insist(self, f: str, node: str, answer: Any, timeout_s: float | None, **more: Any) -> Any:
+    async def _ask_until_success(
+        self, f: str, node: str, answer: Any, timeout_s: float | None, **more: Any
+    ) -> Any:
         async def attempt() -> list[Any]:
             try:
                 return [await self._ask(f, node, answer, **more)]
             except NodeError as error:
-                self._complaint = str(error)
+                self._last_error = str(error)
                 raise
 
         return (await until(f"`{f}` of {node} to succeed", attempt, timeout_s=timeout_s))[0]
@@ -243,7 +250,7 @@ class ProgramSystem(System):
         }
 
     def _path(self, word: str, machine: Machine | None = None) -> str:
-        """Return where a machine, or else this host, has the file `./NAME`. Return any other word unchanged."""
+        """Resolve a `./` or `../` path on `machine`, or on this host by default. Other words are unchanged."""
         if not word.startswith(("./", "../")):
             return word
         if isinstance(machine, OwnFiles):
@@ -252,7 +259,7 @@ class ProgramSystem(System):
 
 
 class _Status(NodeStatus, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A misspelt offset would otherwise be silently absent."""
+    """A `NodeStatus` that rejects unknown fields, so that a misspelled offset is not silently ignored."""
 
 
 def _host(address: str) -> str:

@@ -1,9 +1,8 @@
-"""The reference store as a system under test: how to start it, talk to it, promote it and read its reports.
+"""The system `reference`: the adapter for Acked's reference store, and the fuzzer's choice of its settings.
 
-The search space of the reference store: the nodes, settings and load that a seed draws.
-
-A choice is likelier if the seed's faults make it matter: patient clients meet slow disks, reads meet wrong clocks.
-The scenario of every seed depends on the order of the draws, and tests and docs name seeds.
+`draw_setup` generates the nodes, settings and load for a seed. It prefers values that matter for the seed's
+faults, such as long client timeouts with slow disks, or more reads with wrong clocks. Do not reorder the random
+choices: that changes the scenario of every seed, and the tests and documentation refer to specific seeds.
 """
 
 import asyncio
@@ -81,22 +80,22 @@ _THRESHOLDS: Mapping[str, Sequence[int]] = {
 }
 """Low values for limits of the store that a short run would otherwise never reach."""
 
-LOW_LIMIT = 0.25
+LOW_LIMIT_CHANCE = 0.25
 """The probability that each of these limits is lowered."""
 
-PATIENT = 0.15
+LONG_TIMEOUT_CHANCE = 0.15
 PATIENCE_MS = 2500
-"""The probability and the value of a long timeout, with which clients outwait slow disks and nodes."""
+"""The probability and the value of a client timeout that is long enough to wait for slow disks and nodes."""
 
 
 def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
-    """Draw the set-up of one scenario."""
+    """Generate the nodes, settings and load of one scenario."""
     nodes = wanted.nodes or max(_nodes(draws, wanted), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
     if settings.get("failover") == Failover.WITNESS:
         nodes = 3
         settings.pop("k", None)
-    if _likelier(draws, wanted, PATIENT, Effect.SLOWED):
+    if _biased_chance(draws, wanted, LONG_TIMEOUT_CHANCE, Effect.SLOWED):
         settings.setdefault("timeout_ms", PATIENCE_MS)
     pace, quiet_s = draws.choice(_PACES)
     return Setup(
@@ -111,13 +110,13 @@ def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
     )
 
 
-def _likelier(draws: Draws, wanted: Wanted, probability: float, *effects: Effect) -> bool:
-    """Return True with this probability, or with 2.5 times that if a fault may have one of the effects."""
+def _biased_chance(draws: Draws, wanted: Wanted, probability: float, *effects: Effect) -> bool:
+    """Return True with this probability, or 2.5 times as often if a fault may have one of the effects."""
     return draws.chance(probability * (1 if wanted.effects.isdisjoint(effects) else 2.5))
 
 
 def _reads(draws: Draws, wanted: Wanted) -> dict[str, Any]:
-    many = _likelier(draws, wanted, 0.3, Effect.PAUSED, Effect.CLOCK_CHANGED)
+    many = _biased_chance(draws, wanted, 0.3, Effect.PAUSED, Effect.CLOCK_CHANGED)
     options: dict[str, Any] = {"reads": 0.4 if many else draws.choice((0.1, 0.2))}
     options["replica_reads"] = draws.choice((0.25, 0.6))
     if draws.chance(0.5):
@@ -127,7 +126,7 @@ def _reads(draws: Draws, wanted: Wanted) -> dict[str, Any]:
 
 def _keys(draws: Draws, wanted: Wanted) -> dict[str, Any]:
     """Give some scenarios keys so long that a log entry spans disk sectors."""
-    long = _likelier(draws, wanted, 0.2, Effect.MEMORY_LOST, Effect.DISK_FAILED)
+    long = _biased_chance(draws, wanted, 0.2, Effect.MEMORY_LOST, Effect.DISK_FAILED)
     return {"key_bytes": draws.choice((300, 700))} if long else {}
 
 
@@ -135,7 +134,7 @@ def _nodes(draws: Draws, wanted: Wanted) -> int:
     least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(wanted.mode, 2)
     return (
         5
-        if _likelier(draws, wanted, 0.08, Effect.NETWORK_CUT)
+        if _biased_chance(draws, wanted, 0.08, Effect.NETWORK_CUT)
         else max(least, draws.choice((3, 3, 3, 3, 2, 4)))
     )
 
@@ -147,7 +146,9 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
         "snapshot_kb": draws.choice((4, 4, 16, 1024)),
     }
     settings["retain_kb"] = draws.choice((0, 2, 16))
-    settings |= {name: draws.choice(few) for name, few in _THRESHOLDS.items() if draws.chance(LOW_LIMIT)}
+    settings |= {
+        name: draws.choice(few) for name, few in _THRESHOLDS.items() if draws.chance(LOW_LIMIT_CHANCE)
+    }
     if mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and nodes > 2 and draws.chance(0.3):
         settings["k"] = 2
     if mode not in (Mode.ASYNC, Mode.QUORUM) and draws.chance(0.4):
@@ -155,7 +156,7 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
     if draws.chance(0.2):
         settings["visibility"] = "on_apply"
     operated = [fault.operated for fault in wanted.faults]
-    manual = _likelier(draws, wanted, 0.12, Effect.DISK_LOST)
+    manual = _biased_chance(draws, wanted, 0.12, Effect.DISK_LOST)
     if (operated and all(operated)) or (manual and (not operated or any(operated))):
         settings["failover"] = "manual"
     elif (
@@ -172,7 +173,7 @@ def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
             settings["give_up_after_ms"] = draws.choice((500, 2000))
     if draws.chance(0.2):
         settings["apply_delay_ms"] = draws.choice((20, 200))
-    if _likelier(draws, wanted, 0.2, Effect.SLOWED, Effect.PAUSED):
+    if _biased_chance(draws, wanted, 0.2, Effect.SLOWED, Effect.PAUSED):
         settings["lease_ms"], settings["election_ms"] = draws.choice(_TIMEOUTS_MS)
     if draws.chance(0.2):
         lease_ms = wanted.settings.get("lease_ms", settings.get("lease_ms", default_of("lease_ms")))
@@ -298,7 +299,7 @@ class ReferenceSystem(System):
         return contract.with_reads(apply_delay_s=late_ms / 1000)
 
     async def setup(self, cluster: Cluster) -> None:
-        """Note the nodes' addresses, and install the store where necessary."""
+        """Record the nodes' addresses, and install the store where necessary."""
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
@@ -316,7 +317,7 @@ class ReferenceSystem(System):
         while True:
             try:
                 # Wait long for the answer: after a timeout, the node would refuse a second bootstrap.
-                await self._order(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
+                await self._send_command(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
             except (NodeError, OperationFailed) as error:
                 if loop.time() > deadline:
                     raise NodeError(str(error)) from error
@@ -335,19 +336,19 @@ class ReferenceSystem(System):
             applied=answer["applied"],
             replicas=answer.get("replicas", {}),
             degraded=role is Role.PRIMARY and answer["in_sync"] is not None,
-            counts=_counts(answer),
+            counts=_counts_in_election(answer),
             note=answer.get("waits_for", ""),
         )
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        await self._order(node, {"op": "promote", "force": force}, ANSWER_S)
+        await self._send_command(node, {"op": "promote", "force": force}, ANSWER_S)
 
     async def switch_over(self, node: str) -> None:
         """Ask the primary that `node` follows to hand over."""
         if (primary := (await self._status(node)).get("primary")) is None:
             raise OperationFailed(f"{node} follows no primary")
         longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
-        await self._order(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
+        await self._send_command(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
 
     async def compare(self, one: str, other: str) -> int:
         """Compare the ends of two logs as an election does: by the epoch of the last entry, then by length."""
@@ -377,7 +378,7 @@ class ReferenceSystem(System):
             data["node"], data["at_ns"] = node, data.pop("at") - origin_ns
             return msgspec.convert(data, kind)
         except (KeyError, TypeError, msgspec.ValidationError) as error:
-            raise ValueError(f"an incomplete report: {error}") from error
+            raise ValueError(f"an incomplete node event: {error}") from error
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
         """Return the directory of truncated entries."""
@@ -422,7 +423,7 @@ class ReferenceSystem(System):
             raise NodeError(f"{node}: status: {str(error) or type(error).__name__}") from error
         return answer
 
-    async def _order(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
+    async def _send_command(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
         client = StoreClient(self._addresses, only=node, timeout_s=timeout_s)
         try:
             await client.ask(body)
@@ -504,7 +505,7 @@ class ReferenceClient:
         )
 
 
-def _counts(answer: Mapping[str, Any]) -> bool:
+def _counts_in_election(answer: Mapping[str, Any]) -> bool:
     """Return whether the node with this status can help to win an election. A witness votes without a log."""
     whole = answer["vouches"] or answer["role"] == "witness"
     return answer["member"] and whole and (answer["in_sync"] is None or answer["node"] in answer["in_sync"])
@@ -526,7 +527,7 @@ _EVENTS: dict[str, type[NodeEvent]] = {
     "restored": Restored,
     "damaged": Damaged,
 }
-"""The events by the store's names for them. The fields have the same names too, except for `at`."""
+"""Maps the store's event names to event types. The fields have the same names in both, except for `at`."""
 
 
 def _check(options: _OtherOptions, config: SystemConfig) -> None:
@@ -536,12 +537,12 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
     if options.code is not None and not Path(options.code, "nodes", "reference").is_dir():
         raise SettingError("code", f"there is no nodes/reference in {options.code}")
     if options.bug is not None and options.bug not in bugs.BUGS:
-        raise SettingError("bug", f"{options.bug!r} is no planted bug", tuple(bugs.BUGS))
+        raise SettingError("bug", f"{options.bug!r} is not a planted bug", tuple(bugs.BUGS))
     if options.bug is not None and options.code is not None:
-        raise SettingError("bug", "a bug is planted in the store as it is, not in other code")
+        raise SettingError("bug", "a bug can be planted only in the unmodified store: set either bug or code")
     if options.failover is Failover.WITNESS and len(config.nodes) != 3:
         raise SettingError("failover", "witness needs three nodes: a pair and a witness")
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
-        raise SettingError("degrade_after_ms", f"{config.mode} has no fewer copies to degrade to")
+        raise SettingError("degrade_after_ms", f"{config.mode} cannot degrade to fewer copies")
     if config.mode not in (Mode.ASYNC, Mode.HYBRID) and config.settings.get("ship_every_ms"):
         raise SettingError("ship_every_ms", f"writes in {config.mode} would wait for the batches")

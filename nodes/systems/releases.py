@@ -1,9 +1,8 @@
-"""Which build of a server a run uses: the machine's own package, an exact release, or the user's build.
+"""Selects the build of a server that a run uses: the machine's package, an exact release, or the user's build.
 
-`installing.py` puts releases into a cache; a run never downloads anything. An adapter passes its settings to
-`Build` and asks it for the path of each program.
-
-Where each server comes from: Debian, conda-forge, or a third party's wheel with a pinned hash.
+An adapter passes its settings to `Build`, and asks it for the path of each program. A run never downloads
+anything: `installing.py` puts releases into a cache beforehand. `SOURCES` lists where each server is available:
+in Debian, on conda-forge, or as a third-party wheel with a pinned hash.
 """
 
 import asyncio
@@ -37,7 +36,7 @@ RECORD = "release.json"
 VERSION = re.compile(r"[0-9]+(\.[0-9]+){1,2}")
 
 _SHARED_DIRECTORY = Path("/var/cache/acked/releases")
-"""Where root installs releases. A server that gives up root could not read them in root's home."""
+"""Where root installs releases. A server that drops root privileges could not read them in root's home."""
 
 _UNPACK_S = 900.0
 
@@ -55,7 +54,7 @@ grep -qxF -e "$path (enforce)" -e "${path##*/} (enforce)" /sys/kernel/security/a
 
 
 class Release(Struct, frozen=True, kw_only=True):
-    """The file RECORD in the directory of a release: the package that it came from, and where it was installed."""
+    """The contents of a release's `release.json`: the package that it came from, and where it was installed."""
 
     package: str
     sha256: str
@@ -68,7 +67,7 @@ class ReleaseOptions(ServerOptions, frozen=True):
     version: Annotated[Any, Meta(description="an installed release, in quotes")] = None
     build: Annotated[Any, Meta(description="the directory of your own build")] = None
     upgrade_to: Annotated[
-        Any, Meta(description="the installed release with which a stopped node returns")
+        Any, Meta(description="the installed release with which a stopped node restarts")
     ] = None
 
 
@@ -87,12 +86,12 @@ class Build:
         for name, value in (("version", version), ("upgrade_to", self.upgrade_to)):
             if value is not None and system not in INSTALLABLE:
                 way = ": set build to a directory" * (name == "version")
-                raise SettingError(name, f"Acked can't install releases of {system}{way}")
+                raise SettingError(name, f"Acked cannot install releases of {system}{way}")
             if value is not None and not (isinstance(value, str) and VERSION.fullmatch(value)):
                 raise SettingError(name, f'{name} is a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
             raise SettingError("upgrade_to", f"the nodes begin with {version} already")
-        # The slash marks the setting as code, which a recorded run may only name with --trust.
+        # The slash marks the setting as a path to code, which a recorded run may use only with --trust.
         if directory is not None and not (isinstance(directory, str) and "/" in directory):
             raise SettingError("build", f"build is a path with a slash, such as ./out, not {directory!r}")
         self._system = system
@@ -103,21 +102,22 @@ class Build:
         self._paths: dict[tuple[str, str], str] = {}
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
-        # Look now. Once an ordinary user's run is in its user namespace, root and strangers have the same id.
+        # Check ownership now. In a rootless run's user namespace, root and all other users have the same ID.
         self._release: Release | AckedError | None = None
-        spare = [] if version or directory or SOURCES[system].debian else _versions(system)
-        spare = [each for each in spare if each != self.upgrade_to]
-        self._spare = _look_up(system, spare[-1]) if spare else None
+        fallback = [] if version or directory or SOURCES[system].debian else _versions(system)
+        fallback = [each for each in fallback if each != self.upgrade_to]
+        self._fallback = _look_up(system, fallback[-1]) if fallback else None
         if version is not None:
             self._release = _look_up(system, version)
 
     async def program(self, machine: Machine, name: str) -> str:
-        """Return the path of a program on a machine; call this in `setup`, for the server first.
+        """Return the path of a program on a machine. Call this in `setup`, first for the server itself.
 
-        Without `version` and `build` the program is the machine's own: `name` is on its PATH or is an absolute
-        path. If it has none of a server that Debian lacks, the newest installed release takes its place.
-        Otherwise only the last part of `name` counts, which may be a pattern, and a machine that does not
-        see this host's files gets a copy of the build.
+        Without `version` and `build`, `name` is an absolute path or is looked up on the machine's PATH. If it is
+        missing and Debian does not package the server, the newest installed release is used.
+
+        With `version` or `build`, the last component of `name`, which may be a glob pattern, is looked up in the
+        build. A machine that cannot see this host's files receives a copy of the build.
 
         Raises MissingError with the command that installs what is missing.
         """
@@ -125,9 +125,9 @@ class Build:
             found = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
             path = found.stdout.decode().strip() or name
             if why := await self._why_unusable(machine, name, path):
-                if self._spare is None:
+                if self._fallback is None:
                     raise MissingError(why)
-                self._release = self._spare
+                self._release = self._fallback
                 return await self.program(machine, name)
         else:
             name = PurePosixPath(name).name
@@ -163,7 +163,7 @@ class Build:
         if not isinstance(machine, OwnFiles):
             if hiding := host.find_hiding_directory(directory):
                 raise MissingError(
-                    f"{machine.name} can't see {directory}, because it has its own {hiding}: move it elsewhere"
+                    f"{machine.name} cannot see {directory}, because it has its own {hiding}: move it elsewhere"
                 )
             return str(directory)
         remote = f"{machine.software}/{self._remote_name}"
@@ -176,7 +176,9 @@ class Build:
         """Implement `System.origin` for the first program that was found on a node."""
         machine, path = self._servers[node]
         file = await output_of(machine, "stat", "--dereference", "--format=%d %i %s %z", path)
-        key = repr(("sha256", type(machine), machine.address, path, file))  # MySQL's takes half a second
+        key = repr(
+            ("sha256", type(machine), machine.address, path, file)
+        )  # hashing mysqld takes half a second
         listed = sharing.recall(key) or sharing.keep(
             key, await output_of(machine, "sha256sum", "--zero", path)
         )
@@ -194,12 +196,12 @@ class Build:
         )
 
     async def which_release(self, node: str) -> str:
-        """Say which version a node has, and how to run another. Empty until `program` has found one."""
+        """Describe a node's version and how to run another. The result is empty until `program` is called."""
         if node not in self._servers:
             return ""
         machine, path = self._servers[node]
-        said = (await machine.run([path, "--version"])).stdout.decode(errors="replace")
-        version = VERSION.search(said.replace(path, ""))
+        output = (await machine.run([path, "--version"])).stdout.decode(errors="replace")
+        version = VERSION.search(output.replace(path, ""))
         way = "install that version in a directory, and add `--set settings.build=/DIRECTORY`"
         if self._system in INSTALLABLE:
             way = (
@@ -244,7 +246,7 @@ class SystemWithBuild(System):
             await self._build.program(machine, SOURCES[self.name].programs[0])
 
     async def origin(self, node: str) -> ServerOrigin:
-        """Say where the server came from."""
+        """Return where the server came from."""
         return await self._build.origin(node)
 
     async def upgrade(self, node: str) -> str:
@@ -252,7 +254,7 @@ class SystemWithBuild(System):
         return self._build.upgrade(node)
 
     async def which_release(self, node: str) -> str:
-        """Say which version a node has, and how to run another."""
+        """Describe a node's version and how to run another."""
         return await self._build.which_release(node)
 
 
@@ -262,11 +264,10 @@ def installed(system: str, version: str) -> Release | None:
         directory = root / f"{system}-{version}"
         if os.access(directory / RECORD, os.R_OK):
             for way in dict.fromkeys((directory, directory.resolve())):
-                refuse_changeable(way)
+                require_trusted_permissions(way)
             release = json_lines.read_record(directory / RECORD, Release)
-            if (
-                Path(release.directory) != directory
-            ):  # conda-forge's programs contain the path of their directory
+            # conda-forge's programs contain the path of their directory.
+            if Path(release.directory) != directory:
                 raise DirectoryError(
                     f"{directory} was moved from {release.directory}: remove it, and install it again"
                 )
@@ -275,7 +276,7 @@ def installed(system: str, version: str) -> Release | None:
 
 
 def roots() -> tuple[Path, ...]:
-    """Return the directories that may hold releases. New releases go into the first."""
+    """Return the directories that may contain releases. New releases are installed in the first."""
     if chosen := os.environ.get(DIRECTORY_VARIABLE):
         return (Path(os.path.realpath(chosen)),)
     own = Path(os.path.expanduser(os.environ.get("XDG_CACHE_HOME") or "~/.cache"), "acked/releases")  # noqa: PTH111
@@ -283,16 +284,16 @@ def roots() -> tuple[Path, ...]:
     return tuple(Path(os.path.realpath(root)) for root in order)
 
 
-def refuse_changeable(directory: Path) -> None:
-    """Raise DirectoryError if another user than root could change or replace anything in the directory of a release."""
+def require_trusted_permissions(directory: Path) -> None:
+    """Raise DirectoryError if anyone except root and the current user could modify or replace a release."""
     owners, above = {os.geteuid(), Path("/").stat().st_uid}, directory.parents[1:]
     for path in filter(os.path.lexists, (*reversed(directory.parents), directory, *directory.rglob("*"))):
         found = path.lstat()
         harmless = stat.S_ISLNK(found.st_mode) or (path in above and found.st_mode & stat.S_ISVTX)
         if found.st_uid not in owners or (found.st_mode & 0o022 and not harmless):
             raise DirectoryError(
-                f"another user can change {path}, so Acked runs no server from there: "
-                f"take that right away (chmod go-w), or set {DIRECTORY_VARIABLE} to a directory "
+                f"another user can change {path}, so Acked will not run a server from there: "
+                f"remove that permission (chmod go-w), or set {DIRECTORY_VARIABLE} to a directory "
                 f"that only you can change"
             )
 
@@ -303,9 +304,9 @@ def public_mode(mode: int) -> int:
 
 
 def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iterator[Check]:
-    """Yield for each server that a system starts which builds this host has, or how to install one.
+    """Yield a check for each server that a system needs. It lists the available builds, or how to install one.
 
-    With a scenario's `settings`, only the build that they select counts.
+    If a scenario's `settings` are given, only the build that they select is considered.
     """
     if settings and settings.get("upgrade_to") and system in INSTALLABLE:
         yield from find_servers(system, {"version": settings["upgrade_to"]})
@@ -319,8 +320,8 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
         version = None
         if settings is not None and name == system:
             version = settings.get("version")
-            spare = [] if own or source.debian or "build" in settings else versions[-1:]
-            own, versions = (None, [version]) if version else (settings.get("build", own), spare)
+            fallback = [] if own or source.debian or "build" in settings else versions[-1:]
+            own, versions = (None, [version]) if version else (settings.get("build", own), fallback)
         try:
             builds = [
                 *filter(None, [own]),
@@ -361,7 +362,7 @@ async def _copy(directory: Path, machine: Machine, remote: str) -> None:
     done = await machine.run(["tar", "--extract", *options], timeout_s=_UNPACK_S)
     if done.returncode != 0:
         reason = done.stderr.decode(errors="replace").strip()
-        raise NodeError(f"{machine.name} can't unpack {directory}: {reason}")
+        raise NodeError(f"{machine.name} cannot unpack {directory}: {reason}")
     await output_of(machine, "rm", archive)
 
 
@@ -380,7 +381,7 @@ def _pack(directory: Path, archive: str, remote: str) -> None:
 
 
 def _relocate(data: bytes, old: bytes, new: bytes) -> bytes:
-    """Replace the path that conda has written into a file. In a program, conda leaves zeros after it as room."""
+    """Replace the install path that conda wrote into a file. In binaries, conda pads the path with zero bytes."""
 
     def padded(string: re.Match[bytes]) -> bytes:
         moved = string[0].rstrip(b"\0").replace(old, new)
@@ -400,11 +401,11 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     conda: str | None = None
     wheel: str | None = None
     pins: Mapping[str, tuple[str, ...]] = {}
-    """The releases that cases need and conda-forge lacks, with the SHA-256 of the wheels for x86-64 and ARM."""
+    """The SHA-256 of the x86-64 and ARM wheels, for releases that known issues need and conda-forge lacks."""
     suggested: str = ""
-    """A release on conda-forge, for a server that Debian 12 lacks."""
+    """The conda-forge release to suggest for a server that Debian 12 lacks."""
     namesake: str | None = None
-    """Another server, whose package links this server's name to its own program."""
+    """A different server whose package installs a symbolic link with this server's name."""
 
 
 SOURCES = {
@@ -473,11 +474,11 @@ SOURCES = {
 INSTALLABLE = tuple(name for name, source in SOURCES.items() if source.conda or source.wheel)
 
 ALSO_NEEDED = {"litestream": ("sqlite",), "patroni": ("postgresql", "etcd"), "zookeeper": ("java",)}
-"""The further programs that a system starts."""
+"""The additional programs that a system starts."""
 
 
 def how_to_install(system: str, version: str | None = None) -> str:
-    """Say which command installs a release of a server, or without `version` any build of it."""
+    """Return the instruction for installing a release of a server, or any build if `version` is None."""
     source = SOURCES[system]
     if version is not None:
         only_wheel = version in source.pins or source.conda is None

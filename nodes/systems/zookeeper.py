@@ -44,7 +44,7 @@ _CONNECT_S = 0.5
 
 
 class _LastWarning(logging.Logger):
-    """Keeps the driver's last warning instead of printing it. Only there does it say why it can't connect."""
+    """Stores the driver's last warning instead of printing it. Only the warning explains a failed connect."""
 
     text = "no answer"
 
@@ -78,7 +78,7 @@ class ZooKeeperClient:
         return Reply(value=[await self._read(key) for key in keys], node=self._node)
 
     async def close(self) -> None:
-        """End the session. That blocks while the server is silent, so a thread of the driver does it."""
+        """End the session in a thread of the driver, because this blocks while the server is unresponsive."""
 
         def stop() -> None:
             self._driver.stop()
@@ -98,7 +98,7 @@ class ZooKeeperClient:
         end = loop.time() + _CONNECT_S
         while not self._driver.connected:
             if loop.time() > end:
-                raise OperationFailed(f"can't connect to {self._node}: {self._warning.text}")
+                raise OperationFailed(f"cannot connect to {self._node}: {self._warning.text}")
             await asyncio.sleep(0.02)
 
         def wake(_: object) -> None:
@@ -125,7 +125,7 @@ class ZooKeeperSystem(SystemWithBuild):
         self._parameters = server_parameters(options, _RESERVED)
         if self._parameters.get("forceSync", "yes") not in ("yes", "no"):
             raise SettingError(
-                "parameters", "forceSync is yes or no: ZooKeeper takes all other values as yes"
+                "parameters", "forceSync is yes or no: ZooKeeper treats all other values as yes"
             )
         self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
         written = {**_PRESETS, **self._parameters}
@@ -134,7 +134,7 @@ class ZooKeeperSystem(SystemWithBuild):
         self._commands: dict[str, list[str]] = {}
 
     def contract(self) -> Contract:
-        """Guarantee the disks of a majority. Reads may be stale, even after `sync`."""
+        """Return the contract: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
@@ -152,7 +152,7 @@ class ZooKeeperSystem(SystemWithBuild):
             self._commands[node] = [java, *_JVM, "-cp", ":".join(jars), main]
 
     async def start(self, machine: Machine) -> None:
-        """Start a server. After a lost disk it has its old id, and fetches a snapshot from the leader."""
+        """Start a server. With an empty disk, it keeps its old ID and fetches a snapshot from the leader."""
         path = f"{machine.directory}/zoo.cfg"
         if not await machine.exists(path):
             await write_file(
@@ -169,7 +169,7 @@ class ZooKeeperSystem(SystemWithBuild):
 
     async def status(self, node: str) -> NodeStatus:
         """Return the server's role and its last zxid, whose upper half is the epoch."""
-        report = await self._report(node)
+        report = await self._server_stats(node)
         if "Mode" not in report:
             return NodeStatus(role=Role.UNKNOWN, note="not part of a quorum")
         role = Role.PRIMARY if report["Mode"] in ("leader", "standalone") else Role.REPLICA
@@ -177,7 +177,7 @@ class ZooKeeperSystem(SystemWithBuild):
         return NodeStatus(role=role, epoch=zxid >> 32, applied=zxid)
 
     async def version(self, node: str) -> str:
-        if version := (await self._report(node)).get("Zookeeper version"):
+        if version := (await self._server_stats(node)).get("Zookeeper version"):
             return version.partition("-")[0]
         raise NodeError(f"{node} is not part of a quorum")
 
@@ -203,7 +203,7 @@ class ZooKeeperSystem(SystemWithBuild):
             settings[f"server.{number}"] = f"{endpoint(each, self.ports['quorum'])}:{self.ports['election']}"
         return "".join(f"{name}={value}\n" for name, value in settings.items())
 
-    async def _report(self, node: str) -> dict[str, str]:
+    async def _server_stats(self, node: str) -> dict[str, str]:
         """Return the fields of the answer to the command `srvr`."""
         async with asking(node):
             reader, writer = await asyncio.open_connection(self.machines[node].address, self.ports["client"])

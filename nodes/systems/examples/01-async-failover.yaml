@@ -1,6 +1,7 @@
 name: 01-async-failover
 description: >-
-  The primary is cut off from its replicas, goes on acknowledging, and dies. Only its newest writes are lost.
+  The primary is isolated from its replicas, keeps acknowledging writes, and crashes. Only its newest writes are
+  lost.
 mode: async
 nodes: 3
 settings: {failover: automatic, lease_ms: 1500, election_ms: 1800}

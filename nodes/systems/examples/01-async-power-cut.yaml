@@ -1,6 +1,6 @@
 name: 01-async-power-cut
 description: >-
-  The primary loses its power and comes back: what it acknowledged was on its disk.
+  The primary loses power and restarts. Every write that it acknowledged was on its disk.
 mode: async
 nodes: 3
 settings: {failover: manual}

@@ -1,6 +1,6 @@
 name: 01-async-restart
 description: >-
-  The same crash with an operator who does not promote anybody: the primary restarts and replays its log.
+  The primary crashes, and the operator does not promote a replica. The primary restarts and replays its log.
 mode: async
 nodes: 3
 settings: {failover: manual}

@@ -1,7 +1,7 @@
 name: 02-sync-crash-together
 description: >-
-  The primary and a replica that holds its writes lose power at the same moment. Both replay their logs; nothing
-  that was acknowledged is gone.
+  The primary and a replica that has its writes lose power at the same moment. Both replay their logs, and no
+  acknowledged write is lost.
 mode: sync
 nodes: 3
 settings: {failover: automatic}

@@ -1,6 +1,7 @@
 name: 03-replica-replays
 description: >-
-  A replica dies after it has acknowledged entries and before it has applied them. It applies them when it is back.
+  A replica crashes after it has acknowledged entries but before it has applied them. It applies them when it
+  restarts.
 mode: sync
 nodes: 3
 settings: {failover: automatic, apply_delay_ms: 300}

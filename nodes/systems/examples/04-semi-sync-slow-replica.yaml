@@ -1,6 +1,6 @@
 name: 04-semi-sync-slow-replica
 description: >-
-  One replica of three is slow; the others confirm in its place, and writes take no longer than before.
+  One of three replicas is slow. The other replicas confirm the writes, so the latency does not increase.
 mode: semi_sync
 nodes: 4
 settings: {failover: automatic}

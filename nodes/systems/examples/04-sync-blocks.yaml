@@ -1,6 +1,6 @@
 name: 04-sync-blocks
 description: >-
-  One replica of a sync set is down, and degrading is not allowed: writes wait until it is back.
+  One replica of a sync set is down, and degraded writes are not allowed. Writes block until the replica returns.
 mode: sync
 nodes: 3
 settings: {failover: automatic}

@@ -1,7 +1,7 @@
 name: 04-sync-degraded-loss
 description: >-
-  While writes are degraded, the only nodes that hold them lose their disks. An operator promotes the one that was
-  out: the degraded writes are lost, and that was said when they were acknowledged.
+  While writes are degraded, the only nodes that have them lose their disks. An operator promotes the node that
+  missed them. These writes are lost, but their acknowledgements had marked them as degraded.
 mode: sync
 nodes: 3
 settings: {failover: automatic, degrade_after_ms: 300}

@@ -1,6 +1,6 @@
 name: 04-sync-degrades
 description: >-
-  One replica of a sync set is down, and writes go on with fewer copies, marked as degraded, after 300 ms.
+  One replica of a sync set is down. After 300 ms, writes continue with fewer copies and are marked as degraded.
 mode: sync
 nodes: 3
 settings: {failover: automatic, degrade_after_ms: 300}

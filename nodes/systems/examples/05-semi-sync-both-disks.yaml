@@ -1,7 +1,7 @@
 name: 05-semi-sync-both-disks
 description: >-
-  The primary and the only replica that acknowledged lose their disks, and an operator promotes the third node:
-  loss, as the mode permits.
+  The primary and the only replica that acknowledged the writes lose their disks, and an operator promotes the
+  third node. Writes are lost, which the mode permits.
 mode: semi_sync
 nodes: 3
 settings: {failover: automatic}

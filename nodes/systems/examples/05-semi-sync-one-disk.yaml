@@ -1,7 +1,7 @@
 name: 05-semi-sync-one-disk
 description: >-
-  A replica loses its disk and rejoins under a new identity, without a vote; then the primary dies. The one voter
-  left does not elect anybody alone, and nothing is lost.
+  A replica loses its disk and rejoins under a new identity, without a vote. Then the primary crashes. The only
+  remaining voter cannot elect a primary alone, so nothing is lost.
 mode: semi_sync
 nodes: 3
 settings: {failover: automatic}

@@ -1,6 +1,7 @@
 name: 06-semi-sync-finds-the-holder
 description: >-
-  Only n2 holds the last writes of n1, which dies. The election hears four logs of five, so n2's is among them.
+  The primary n1 crashes, and only n2 has its last writes. The election compares four of the five logs, so it
+  includes the log of n2.
 mode: semi_sync
 nodes: 5
 settings: {failover: automatic}

@@ -1,6 +1,7 @@
 name: 06-semi-sync-refuses
 description: >-
-  Only n2 holds the last writes of n1, and both are out of reach: the other three elect nobody, and say why.
+  Only n2 has the last writes of the primary n1, and both nodes are unreachable. The other three nodes do not elect
+  a primary, and report the reason.
 mode: semi_sync
 nodes: 5
 settings: {failover: automatic}

@@ -1,6 +1,7 @@
 name: 06-semi-sync-wrong-promotion
 description: >-
-  Any one of four replicas acknowledges, and an operator promotes one that did not: loss, explained as such.
+  A write needs the acknowledgement of any one of four replicas. An operator promotes a replica that lacks some
+  writes. They are lost, and the report names the promotion as the cause.
 mode: semi_sync
 nodes: 5
 settings: {failover: manual}

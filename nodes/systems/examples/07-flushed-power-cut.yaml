@@ -1,6 +1,6 @@
 name: 07-flushed-power-cut
 description: >-
-  The same with replicas that flush before they acknowledge: nothing is lost.
+  Like 07-memory-power-cut, but the replicas flush before they acknowledge, so nothing is lost.
 mode: semi_sync
 nodes: 3
 settings: {failover: automatic}

@@ -1,7 +1,7 @@
 name: 07-memory-kill
 description: >-
-  The primary's disk is lost and the replica's process is killed, but its machine keeps power: the page cache
-  survives, and nothing is lost.
+  The primary's disk is destroyed and the replica's process is killed, but the replica's machine keeps running. Its
+  page cache survives, so nothing is lost.
 mode: semi_sync_memory
 nodes: 3
 settings: {failover: automatic, flush_every_ms: 5000}

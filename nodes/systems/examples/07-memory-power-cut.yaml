@@ -1,7 +1,8 @@
 name: 07-memory-power-cut
 description: >-
-  The primary's disk is lost and the replica that held the writes in memory loses power before its flush. The election
-  waits for the primary until give_up_after_ms, then goes on without it: loss, as the mode permits.
+  The primary's disk is destroyed, and the replica that has the writes in memory loses power before it flushes
+  them. The election waits give_up_after_ms for the primary, and then continues without it. Writes are lost, which
+  the mode permits.
 mode: semi_sync_memory
 nodes: 3
 settings: {failover: automatic, flush_every_ms: 5000, give_up_after_ms: 1500}

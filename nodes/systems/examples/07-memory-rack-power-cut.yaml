@@ -1,7 +1,7 @@
 name: 07-memory-rack-power-cut
 description: >-
-  All nodes lose power at once, and the primary comes back later than the others. These wait for it, since what was in
-  their memory is gone, and nothing is lost.
+  All nodes lose power at once, and the primary restarts last. The replicas wait for it, because their unflushed
+  writes are gone. Nothing is lost.
 mode: semi_sync_memory
 nodes: 3
 settings: {failover: automatic, flush_every_ms: 5000}

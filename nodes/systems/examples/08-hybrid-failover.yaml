@@ -1,6 +1,6 @@
 name: 08-hybrid-failover
 description: >-
-  The pair fails over to its second half without loss.
+  The synchronous pair fails over to its second node, and nothing is lost.
 mode: hybrid
 nodes: 3
 settings: {failover: automatic}

@@ -1,7 +1,7 @@
 name: 08-hybrid-third-site
 description: >-
-  Both disks of the pair are lost, and the operator promotes the third site, which the pair had not reached for
-  a while. The writes of that time are lost.
+  Both disks of the synchronous pair are destroyed. The operator promotes the third site, which had been
+  unreachable for a while. The writes from that period are lost.
 mode: hybrid
 nodes: 3
 settings: {failover: automatic}

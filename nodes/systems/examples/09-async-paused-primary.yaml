@@ -1,7 +1,7 @@
 name: 09-async-paused-primary
 description: >-
-  The primary is stopped and another takes over. When it wakes, it is fenced: it acknowledges only what the new
-  primary holds.
+  The primary is paused, and another node takes over. When the old primary resumes, it is fenced: it acknowledges
+  only writes that the new primary has.
 mode: async
 nodes: 3
 settings: {failover: automatic}

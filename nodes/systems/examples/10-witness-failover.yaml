@@ -1,7 +1,7 @@
 name: 10-witness-failover
 description: >-
-  Two nodes and a witness: the primary dies, the other takes over, goes on ALONE after the witness has that on
-  record, and resyncs the first when it returns.
+  The cluster has two data nodes and a witness. The primary crashes, and the other node takes over. It continues
+  alone after the witness has recorded that, and resynchronizes the old primary when that node returns.
 mode: sync
 nodes: 3
 settings: {failover: witness, degrade_after_ms: 300}

@@ -1,7 +1,7 @@
 name: 10-witness-forced
 description: >-
-  The stale side is promoted all the same, by force of an operator: what the other acknowledged ALONE is lost, and
-  the report says whose doing it was.
+  An operator forces the promotion of a stale node. The writes that the other node acknowledged alone are lost, and
+  the report names the forced promotion as the cause.
 mode: sync
 nodes: 3
 settings: {failover: witness, degrade_after_ms: 300}

@@ -1,6 +1,6 @@
 name: 10-witness-split
 description: >-
-  The two sides lose sight of each other, and both see the witness: one goes on.
+  The two data nodes are partitioned from each other, but both can reach the witness. Only one of them continues.
 mode: sync
 nodes: 3
 settings: {failover: witness, degrade_after_ms: 300}

@@ -1,6 +1,7 @@
 name: 10-witness-stale-side
 description: >-
-  One side goes on ALONE and dies; the other side, which missed that, is back and asks the witness: refused.
+  One data node continues alone and then crashes. The other node, which missed those writes, returns and asks to
+  become the primary. The witness refuses.
 mode: sync
 nodes: 3
 settings: {failover: witness, degrade_after_ms: 300}

@@ -1,7 +1,7 @@
 name: 11-async-long-batches
 description: >-
-  The same loss of a disk, with a batch every two seconds. The RPO grows with the time between the batches: it
-  is up to two seconds.
+  The replicas receive a batch every two seconds, and the primary loses its disk. The RPO grows with the interval
+  between batches, so it is up to two seconds.
 mode: async
 nodes: 3
 settings: {failover: automatic, ship_every_ms: 2000}

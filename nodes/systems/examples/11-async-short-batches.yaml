@@ -1,7 +1,7 @@
 name: 11-async-short-batches
 description: >-
-  The replicas get a batch every half second, and the primary loses its disk. The writes since the last batch
-  are lost: the RPO is up to half a second.
+  The replicas receive a batch every half second, and the primary loses its disk. The writes since the last batch
+  are lost, so the RPO is up to half a second.
 mode: async
 nodes: 3
 settings: {failover: automatic, ship_every_ms: 500}

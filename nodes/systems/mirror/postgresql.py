@@ -1,4 +1,4 @@
-"""An unmodified PostgreSQL as an application of the mirror. It has no standby, and knows of none."""
+"""Runs an unmodified, standalone PostgreSQL server on the file mirror, which replicates the server's files."""
 
 import re
 import secrets
@@ -20,7 +20,7 @@ _INTERRUPTED = re.compile("FATAL|canceling statement|closed the connection|conne
 
 
 class Postgres:
-    """Keeps its cluster in `pg` below the mirrored directory."""
+    """PostgreSQL as an `Application` of the mirror. Its data directory is `pg` in the mirrored directory."""
 
     def __init__(self, port: int) -> None:
         self._port, self._password = port, secrets.token_hex(16)
@@ -38,13 +38,13 @@ class Postgres:
         await account.make_home()
         return account.home
 
-    async def initialise(self, machine: Machine, directory: str) -> None:
+    async def initialize(self, machine: Machine, directory: str) -> None:
         """Create the cluster with the clients' table."""
         account, programs = self._accounts[machine.name], self._programs[machine.name]
         schema = (
             CREATE_TABLE.format(table=TABLE),
             "CREATE EXTENSION amcheck",
-            # Clients that gave up would otherwise queue behind a waiting commit until no connection is left.
+            # Otherwise the sessions of timed-out clients queue behind a waiting commit and use up all connections.
             "ALTER ROLE postgres SET lock_timeout = '3s'",
         )
         await initdb(account, programs, "pg")
@@ -54,7 +54,7 @@ class Postgres:
     def command(self, machine: Machine, directory: str) -> list[str]:
         """Return the command of the server.
 
-        The server is process 2 of its namespace, so it takes a `postmaster.pid` from any machine for its own.
+        The server always has PID 2 in its namespace, so it accepts a `postmaster.pid` from another machine.
         """
         options = (
             f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")

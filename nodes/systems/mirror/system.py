@@ -1,6 +1,7 @@
-"""Starts the mirror on two sides and a witness, asks for their states, and acts as their operator.
+"""The system `mirror`: runs an application on Acked's file mirror, and acts as the mirror's operator.
 
-What the mirror's adapter must know of an application.
+The mirror replicates a directory between two nodes, called sides. A third node is the witness. The application
+(SQLite or PostgreSQL) runs on the primary side, and is not aware of the replication.
 """
 
 import asyncio
@@ -53,7 +54,7 @@ from nodes.systems.sqlite import system as sqlite
 ANSWER_S = 1.0
 FORCE_S = 10.0
 ATTEMPTS = 3
-"""A resynchronisation that has begun more often than this does not count as progress."""
+"""A resynchronization that has been started more often than this no longer counts as progress."""
 OPEN_S = 60.0
 """How long an application may take to recover on the secondary's files."""
 
@@ -72,13 +73,15 @@ class _Options(sqlite.SqliteOptions, frozen=True):
     application: Annotated[Literal["sqlite", "postgresql"], Meta(description="what runs on the mirror")] = (
         "sqlite"
     )
-    lease_ms: Annotated[int, Meta(ge=100, le=600_000, description="how long a primary goes on unheard")] = (
+    lease_ms: Annotated[int, Meta(ge=100, le=600_000, description="how long a primary's lease lasts")] = (
         round(flush_rules.Rules().lease_s * 1000)
     )
     alone_after_ms: Annotated[
         int,
         Meta(
-            ge=0, le=600_000, description="how long a flush waits before the primary goes alone; 0 is never"
+            ge=0,
+            le=600_000,
+            description="how long a flush waits before the primary continues alone; 0: forever",
         ),
     ] = 0
     bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
@@ -114,7 +117,7 @@ class MirrorSystem(System):
         """Where the application finds its data on each side."""
 
     def contract(self) -> Contract:
-        """Guarantee the mode's copies. The mirror, not the application, stops a former primary."""
+        """Return the contract of the mode. A former primary is fenced by the mirror, not by the application."""
         degrades = self._options.alone_after_ms > 0
         contract = contract_for(
             self._mode,
@@ -138,7 +141,7 @@ class MirrorSystem(System):
         await own_code.install(cluster, self._code, sqlite.FILES, {"mfusepy.py": _source_of("mfusepy")})
 
     async def start(self, machine: Machine) -> None:
-        """Write the mirror's file, and start its process."""
+        """Write the mirror's configuration file, and start its process."""
         home = machine.directory if machine.name == self._witness else await self._application.home(machine)
         mount = self._directories[machine.name] = f"{home}/mount"
         fields = {
@@ -165,7 +168,7 @@ class MirrorSystem(System):
         )
 
     async def form(self) -> None:
-        """Force the first side, and wait until the witness knows that the second is in sync."""
+        """Promote the first side by force, and wait until the witness records that the second is in sync."""
         first, second = self._sides
         for node in self.machines:
             await until(f"{node} to start", partial(self._ask, node), timeout_s=None)
@@ -174,7 +177,7 @@ class MirrorSystem(System):
         async def in_sync() -> bool:
             return bool((await self._ask(second))["current"])
 
-        await until("the first resynchronisation", in_sync, timeout_s=None)
+        await until("the first resynchronization", in_sync, timeout_s=None)
 
     async def status(self, node: str) -> NodeStatus:
         """Return a node's role. Offsets count the changes of one generation."""
@@ -191,19 +194,21 @@ class MirrorSystem(System):
         )
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Force a side. A blank one first gets the application's first data."""
+        """Promote a side by force. If the side has no data, initialize the application's data first."""
         if not force or node == self._witness:
-            raise OperationFailed("a side takes over by itself if it may, and otherwise only by force")
+            raise OperationFailed(
+                "a side takes over automatically when that is safe, and otherwise only by force"
+            )
         machine = self.machines[node]
         if (await self._ask(node))["copy"] == CopyState.BLANK:
-            await self._application.initialise(machine, _files(machine))
+            await self._application.initialize(machine, _files(machine))
         if reason := (await self._ask(node, "force", FORCE_S, erase_peer=True)).get("refused"):
             raise OperationFailed(f"{node} refuses: {reason}")
 
     async def switch_over(self, node: str) -> None:
-        """Stop the primary's mirror until `node` has taken over. A marker shows whether a fault has come."""
+        """Stop the primary until `node` takes over. Then restart it, unless a fault killed the marker process."""
         if (await self._ask(node))["state"] != State.SECONDARY:
-            raise OperationFailed(f"{node} is no secondary that is in sync")
+            raise OperationFailed(f"{node} is not an in-sync secondary")
         (old,) = (self.machines[side] for side in self._sides if side != node)
 
         async def has_taken_over() -> bool:
@@ -219,7 +224,7 @@ class MirrorSystem(System):
                 await marker.stop()
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Prefer the later generation, and within it the primary. Nothing says what an inconsistent side holds."""
+        """Rank two sides by generation, and then the primary first. Return None if a side is inconsistent."""
         ranks = []
         for node in (one, other):
             answer = await self._ask(node)
@@ -285,9 +290,9 @@ class MirrorSystem(System):
 
 
 class _CountingClient:
-    """Marks a write as degraded unless its side says that no flush has returned alone since the call.
+    """Marks a write as degraded, unless the side reports no unreplicated flush since the write began.
 
-    The application can't tell. A side goes alone only after the witness has recorded that.
+    The application cannot detect this itself. A side continues alone only after the witness has recorded that.
     """
 
     def __init__(self, client: Any, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
@@ -310,7 +315,7 @@ def _files(machine: Machine) -> str:
 
 
 def _source_of(module: str) -> bytes:
-    """Return a module's text without importing it."""
+    """Return a module's source code without importing it."""
     spec = importlib.util.find_spec(module)
     assert spec is not None and spec.origin is not None, "Acked depends on it"
     return Path(spec.origin).read_bytes()
@@ -322,20 +327,20 @@ def _check(options: _Options, config: SystemConfig) -> None:
     if config.mode is Mode.ASYNC and options.alone_after_ms:
         raise SettingError("alone_after_ms", "async never waits for the peer")
     if options.bug is not None and options.bug not in planted.BUGS:
-        raise SettingError("bug", f"{options.bug!r} is no planted bug of the mirror", tuple(planted.BUGS))
+        raise SettingError("bug", f"{options.bug!r} is not a planted bug of the mirror", tuple(planted.BUGS))
     for name in ("journal", "synchronous"):
         if name in config.settings and options.application != "sqlite":
             raise SettingError(name, f"{name} is a setting of SQLite, not of {options.application}")
 
 
 class Application(Protocol):
-    """A server that keeps its data in one directory. Methods raise NodeError, or MissingError for a program."""
+    """A server with one data directory. Methods raise NodeError, or MissingError if a program is missing."""
 
     async def home(self, machine: Machine) -> str:
-        """Return a directory on the machine's disk that the server can enter. Called before each start."""
+        """Return a directory on the machine's disk that the server can access. Called before each start."""
 
-    async def initialise(self, machine: Machine, directory: str) -> None:
-        """Put the first data into an empty directory."""
+    async def initialize(self, machine: Machine, directory: str) -> None:
+        """Create the initial data in an empty directory."""
 
     def command(self, machine: Machine, directory: str) -> list[str]:
         """Return the command that runs the server on the data in a directory."""
@@ -347,4 +352,4 @@ class Application(Protocol):
         """Ask the running server for its version."""
 
     async def inspect(self, machine: Machine, directory: str) -> Inspection:
-        """Check the files of the server that runs on a directory."""
+        """Check the integrity of the data in `directory` while the server is running."""

@@ -1,8 +1,8 @@
-"""A client of MySQL or MariaDB that needs only connection parameters, and reports honest outcomes.
+"""A client for MySQL and MariaDB that distinguishes definite failures from unknown outcomes.
 
-Each statement is sent once, and commits by itself unless `begin` came first. It has failed if there was no
-connection, or if the server rolled it back. After any other error the outcome is unknown. No reply is ever
-degraded: neither server informs a client when it stops waiting for replicas.
+Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
+connection, or if the server rolled it back. After any other error the outcome is unknown. A reply is never marked
+as degraded, because neither server informs the client when it stops waiting for replicas.
 """
 
 from collections.abc import Mapping, Sequence
@@ -41,7 +41,7 @@ _ROLLED_BACK = (
 class MySQLClient:
     """A client of the server that `parameters` describe: aiomysql's `host`, `port`, `user`, `password`, `db`.
 
-    Replies name `node` as their sender. `table` is pasted into statements, so it must be a trusted name.
+    `node` is recorded in each reply. `table` is inserted into statements unescaped, so it must be trusted.
     """
 
     def __init__(self, parameters: Mapping[str, Any], *, node: str | None = None, table: str = TABLE) -> None:
@@ -96,7 +96,7 @@ class MySQLClient:
             raise
 
     async def close(self) -> None:
-        """Hang up without waiting for the server."""
+        """Close the connection without waiting for the server."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -110,10 +110,13 @@ class MySQLClient:
 
 
 class GaleraClient(MySQLClient):
-    """A node that loses its quorum reports a commit as a deadlock, although the other nodes may apply it."""
+    """A client for Galera, where a commit that fails with a deadlock error may still be applied by other nodes.
+
+    A node returns that error if it loses its quorum during the commit.
+    """
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send a statement. A conflict is a failure only if the statement could not commit."""
+        """Send a statement. A conflict is a definite failure only if the statement does not commit."""
         commits = statement == "COMMIT" or not (
             self._connection and self._connection.get_transaction_status()
         )
@@ -127,7 +130,7 @@ class GaleraClient(MySQLClient):
 
 
 def definite_failure(error: BaseException) -> OperationFailed | None:
-    """Return the failure that a statement's error proves; None if the statement may have committed."""
+    """Return an OperationFailed if the error proves that the statement did not commit, and otherwise None."""
     code = error.args[0] if isinstance(error, aiomysql.Error) and error.args else None
     if code == _NO_SUCH_TABLE:
         return DoesNotExist(str(error))

@@ -1,4 +1,4 @@
-"""What Acked knows of `my.cnf`: its syntax, the harmless options, and what Acked must set itself."""
+"""Parses `my.cnf`, and defines which of its options Acked copies, omits, rejects or sets itself."""
 
 import difflib
 import json
@@ -11,32 +11,32 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api import ConfigLine, Configuration, UsageError
-from nodes.systems.configuration import ALONE, OFF, ON, WORD, Dialect, Include, Rule, place_rules
+from nodes.systems.configuration import OFF, ON, SINGLE_NODE_ADVICE, WORD, Dialect, Include, Rule, place_rules
 
 REFUSAL = (
     r"\[ERROR\].*?((?:[Uu]nknown(?:/unsupported)? (?:variable|option|suffix|storage engine)|ambiguous option"
     r"|Error while setting value|option '.*' (?:requires|cannot)|Incorrect .*value|Invalid .*value).*?)"
-    r"(?= [0-9]{4}-[0-9]{2}-[0-9]{2}|$)"  # the error of a command has several lines of the log in one
+    r"(?= [0-9]{4}-[0-9]{2}-[0-9]{2}|$)"  # a command's error message joins several log lines
 )
 
-PLUG_IN = "plugin_load_add"
+PLUGIN_LOAD_ADD = "plugin_load_add"
 
 PROVIDER_OPTIONS = "wsrep_provider_options"
 _PROVIDER_OPTION = (
     r"(evs\.(?!evict)\w+|(cert|repl)\.\w+|gcs\.(fc_\w+|sync_donor)|gcache\.recover|gmcast\.(peer_timeout|time_wait)"
     rf"|pc\.(ignore_sb|ignore_quorum|recovery|npvo|linger|checksum|announce_timeout))={WORD}"
 )
-"""The harmless ones among Galera's own options. The others name addresses, files, sizes or secrets."""
+"""The Galera provider options that are safe to copy. All others contain addresses, files, sizes or secrets."""
 
 NO_BINLOG = "no-binlog"
-"""The rule that `skip-log-bin` meets."""
+"""The name of the rule that matches `skip-log-bin`."""
 
 _PERSISTED = "mysqld-auto.cnf"
 _SKIPPED = "\0"
-"""The value of `log_bin` after `skip-log-bin`. Any other value names the log, even OFF."""
+"""The value of `log_bin` after `skip-log-bin`. Any other value, even OFF, is the name of the log."""
 
 _OTHER_GROUP = "group."
-"""Begins the name under which a group such as [mysqld@replica] is left out. Only some servers read that group."""
+"""The prefix under which an omitted group, such as [mysqld@replica], is reported. Only some servers read it."""
 _OTHER_PROGRAMS = r"(mysqld|mariadbd?)[-_](?![0-9]).*|mysqldump"
 
 _LINE = re.compile(
@@ -46,13 +46,13 @@ _LINE = re.compile(
 )
 _PREFIX = "(skip_|disable_|enable_)?"
 
-# The other flavor ignores these if they are loose, so no contract and no fix may rest on them.
+# The other flavor ignores these options if they have the prefix `loose`, so contracts and fixes must not use them.
 _ONLY_MYSQL = ("rpl_semi_sync_master_wait_for_slave_count",)
 _ONLY_MARIADB = ("debug_no_sync",)
 
 _TEXTS = {
     "plugin_load": "^$",
-    PLUG_IN: r"(rpl_semi_sync_\w+=)?semisync_(source|replica|master|slave)(\.so)?",
+    PLUGIN_LOAD_ADD: r"(rpl_semi_sync_\w+=)?semisync_(source|replica|master|slave)(\.so)?",
     "(replica|slave)_skip_errors": r"[\w, ]{0,400}",
     "rpl_semi_sync_.*|sync_.*|innodb_flush_.*|binlog_(format|checksum|row_image|row_metadata)": WORD,
     "(replica|slave)_parallel_(type|mode)|(master|relay_log)_info_repository|transaction_isolation": WORD,
@@ -70,11 +70,11 @@ _LEFT_OUT = (
     # filters, and sizes that may not fit
     r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)|(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
     r"|innodb_(dedicated_server|log_files_in_group|undo_tablespaces)|large_pages|memlock|performance_schema.*"
-    # what would keep clients, replicas or the operator out
+    # options that would lock out clients, replicas or the operator
     r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
     r"|.*read_only|innodb|innodb_force_recovery|lower_case_table_names|.*encrypt.*|name_resolve"
     r"|gtid_.*|.*expire_logs.*|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
-    # other tasks than serving, and other places for logs
+    # options that make the server do something other than serve, or that redirect its logs
     r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
     r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
     f"|{_OF_PLUGINS}"
@@ -83,27 +83,31 @@ _LEFT_OUT = (
 _PLAIN_REPLICATION = "Remove its options to test a primary with replicas"
 _NOT_OFF = f"(?!({OFF})$).+"
 _NO_REPLICA = Rule(
-    names="skip_networking", values=ON, effect="lets no replica connect", way_on=ALONE, replicas=True
+    names="skip_networking",
+    values=ON,
+    effect="lets no replica connect",
+    advice=SINGLE_NODE_ADVICE,
+    replicas=True,
 )
 _RULES = {
     "galera": Rule(
         names="wsrep_(on|provider|cluster_address)",
         values=f"(?!({OFF}|none)$).+",
         effect="belongs to a Galera cluster",
-        way_on="If the server is MariaDB, use --system galera. Acked runs no other build, such as Percona's",
+        advice="If the server is MariaDB, use --system galera. Acked runs no other build, such as Percona's",
         unless=("wsrep_on", "wsrep_provider"),
     ),
     "group": Rule(
         names="group_replication_(group_name|group_seeds|local_address|start_on_boot)",
         values=_NOT_OFF,
         effect="belongs to Group Replication, which Acked does not run",
-        way_on=_PLAIN_REPLICATION,
+        advice=_PLAIN_REPLICATION,
     ),
     "ndb": Rule(
         names="ndbcluster|ndb_connectstring",
         values=_NOT_OFF,
         effect="belongs to an NDB Cluster, which Acked does not run",
-        way_on=_PLAIN_REPLICATION,
+        advice=_PLAIN_REPLICATION,
     ),
     NO_BINLOG: replace(
         _NO_REPLICA,
@@ -119,49 +123,49 @@ _RULES = {
         names="(default_|enforce_)?storage_engine",
         values="(?!innodb$).+",
         effect="names an engine that flushes in its own way, and Acked tests only InnoDB",
-        way_on="Remove the line to get a verdict on your InnoDB tables",
+        advice="Remove the line to get a verdict on your InnoDB tables",
     ),
     "no-innodb": Rule(
         names="(skip|disable)_innodb|innodb_(read_only|force_recovery)",
         values=_NOT_OFF,
-        effect="keeps InnoDB from writing or recovering as usual",
-        way_on="Remove the line to test the server in normal operation",
+        effect="prevents InnoDB from writing or recovering normally",
+        advice="Remove the line to test the server in normal operation",
     ),
     "statement": Rule(
         names="init_(connect|replica|slave)",
         values=".*(log_bin|sync_|_flush_|skip_replication|storage_engine).*",
-        effect="changes how commits are logged, and Acked runs no statement from a file",
-        way_on="Remove the statement, or write its settings as options",
+        effect="changes how commits are logged, and Acked does not run statements from a file",
+        advice="Remove the statement, or write its settings as options",
     ),
     "statements": Rule(names="init_file", effect="can change any setting. Acked ran without it"),
     "drops-all": replace(
         _NO_REPLICA,
         names="replicate_wild_ignore_table",
         values=r"%\.%",
-        effect="drops every table",
+        effect="excludes every table from replication",
         repeats=True,
     ),
     "filter": Rule(
         names=r"(.*\.)?(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)",
-        effect="filters replication. A failover loses all that it drops, and the verdict covers only the rest",
+        effect="filters replication. A failover loses the excluded data, and the verdict covers only the rest",
         replicas=True,
         repeats=True,
     ),
     "no-updates": Rule(
         names="log_(replica|slave)_updates",
         values=OFF,
-        effect="is off, so a promoted replica can't send the others what they lack. Acked ran with it on",
+        effect="is off, so a promoted replica cannot bring other replicas up to date. Acked ran with it on",
         replicas=True,
     ),
     "no-start": Rule(
         names="skip_(replica|slave)_start",
         values=ON,
-        effect="keeps a restarted replica from replicating. Acked ran START REPLICA after each restart",
+        effect="prevents a restarted replica from replicating. Acked ran START REPLICA after each restart",
         replicas=True,
     ),
     "other-group": Rule(
         names=f"{re.escape(_OTHER_GROUP)}.*",
-        effect="counts only for a server that is started for it. Acked ran without its options",
+        effect="applies only to a server that is started with this group. Acked ran without its options",
     ),
 }
 
@@ -183,15 +187,18 @@ _NEEDED = {
 
 
 class Flavor(Struct, frozen=True, kw_only=True):
-    """MySQL, MariaDB or Galera. `source` and `replica` are its words for the two roles, and `manual` is a link."""
+    """The differences between MySQL, MariaDB and Galera."""
 
     name: str
     source: str
+    """The word for the primary in option names: "source" or "master"."""
     replica: str
+    """The word for a replica in option names: "replica" or "slave"."""
     manual: str
+    """The base URL of the manual."""
     dialect: Dialect
     reconnecting: Mapping[str, str]
-    """The timeouts that pass before a replica connects again, with Acked's presets."""
+    """The timeouts that must expire before a replica reconnects, with Acked's preset values."""
 
 
 def for_version(origin: str, version: str) -> bool:
@@ -200,7 +207,7 @@ def for_version(origin: str, version: str) -> bool:
     return group is None or version.startswith(f"{group[1]}.")
 
 
-def as_read_by(files: Configuration, version: str) -> Configuration:
+def filter_for_version(files: Configuration, version: str) -> Configuration:
     """Return the configuration without the groups of other versions."""
     taken, watched = (
         tuple(line for line in lines if for_version(line.origin, version))
@@ -210,12 +217,12 @@ def as_read_by(files: Configuration, version: str) -> Configuration:
 
 
 def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
-    """Return the names among the left-out options that the server's help does not list, and that it may refuse.
+    """Return the omitted options that the server's `--help` does not list, and that it may therefore reject.
 
-    Only the server can decide, because it still accepts some options that it has removed. A plugin that the
-    files load and Acked does not could add any name. Then only a name that resembles a listed one is suspect.
+    The caller must test them on the server, which still accepts some removed options. If the files load a plugin
+    that Acked does not load, any name could be valid. Then only likely misspellings of listed names are returned.
     """
-    foreign = {PLUG_IN, "early_plugin_load"} & files.left_out.keys()
+    foreign = {PLUGIN_LOAD_ADD, "early_plugin_load"} & files.left_out.keys()
     listed = set(map(flavor.dialect.canonical, re.findall(r"^  (?:-., )?--([\w-]+)", listing, re.MULTILINE)))
     return [
         name
@@ -250,7 +257,7 @@ def _parse(groups: str, renamed: bool, file: Path, text: str) -> Iterator[Config
             origin += f" in [{group}]" if read[1] else ""
             name, loose = _canonical(renamed, found["name"]), bool(found["loose"])
             if not (loose and name in (_ONLY_MARIADB if renamed else _ONLY_MYSQL)):
-                yield from _meant(ConfigLine(name, value, origin, loose))
+                yield from _normalize(ConfigLine(name, value, origin, loose))
         elif re.fullmatch(r"(mysqld|mariadbd?)[\w@.-]{1,64}", group, re.ASCII) and not re.fullmatch(
             _OTHER_PROGRAMS, group
         ):
@@ -275,15 +282,15 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
         raise UsageError(f"{file}:1: this is not the JSON that SET PERSIST writes") from None
     for name, value in found:
         if not re.fullmatch(r"[\w.]{1,128}", name, re.ASCII):
-            raise UsageError(f"{file}:1: a setting has a name that no server knows")
-        # Some variables are no options. Those of semi-sync are, and they prove their plugin.
+            raise UsageError(f"{file}:1: a setting has an invalid name")
+        # Not every variable is also an option. The semi-sync variables are, and imply that their plugin is loaded.
         yield ConfigLine(
             _canonical(True, name), " ".join(str(value).split()), f"{file}:1", loose="semi_sync" not in name
         )
 
 
-def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
-    """Yield a line in the spelling that the rest of Acked knows. Each plugin of a list gets its own line."""
+def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
+    """Yield a line in normalized form. A list of plugins becomes one line for each plugin."""
     prefix, _, rest = line.name.partition("_")
     if prefix in ("skip", "disable", "enable") and rest == "log_bin":
         yield replace(
@@ -293,11 +300,11 @@ def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
         rest in _DURABLE or re.match("rpl_semi_sync_|wsrep_on|log_.*_updates", rest)
     ):
         yield replace(line, name=rest, value=str(int((prefix == "enable") == (line.value != "0"))))
-    elif line.name in ("plugin_load", PLUG_IN):
-        if line.name != PLUG_IN:
-            yield replace(line, value="")  # it forgets the earlier ones
+    elif line.name in ("plugin_load", PLUGIN_LOAD_ADD):
+        if line.name != PLUGIN_LOAD_ADD:
+            yield replace(line, value="")  # plugin_load resets the list of plugins
         for each in filter(None, re.split("[;:]", line.value or "")):
-            yield replace(line, name=PLUG_IN, value=each.strip())
+            yield replace(line, name=PLUGIN_LOAD_ADD, value=each.strip())
     elif line.name == PROVIDER_OPTIONS:
         parts = "".join((line.value or "").split()).split(";")
         harmless = [part for part in parts if re.fullmatch(_PROVIDER_OPTION, part, re.ASCII)]
@@ -310,7 +317,7 @@ def _meant(line: ConfigLine) -> Iterator[ConfigLine]:
 
 
 def _canonical(renamed: bool, name: str) -> str:
-    """MySQL has `renamed` many options, and knows both names. Those of semi-sync depend on the plugin."""
+    """Return an option's canonical name. MySQL (`renamed`) accepts "slave" for "replica", except in semi-sync."""
     name = name.lower().replace("-", "_").removeprefix("loose_")
     return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
 
@@ -392,7 +399,7 @@ MYSQL = Flavor(
 _PERCONA = Rule(
     names="pxc_.*",
     effect="belongs to Percona XtraDB Cluster, which Acked does not run",
-    way_on="The system galera is MariaDB's build, and its verdict would not cover yours",
+    advice="The system galera is MariaDB's build, and its verdict would not cover yours",
 )
 _GALERA_RULES = {
     "percona": _PERCONA,
@@ -401,24 +408,24 @@ _GALERA_RULES = {
         names="wsrep_sst_method", values="(?!rsync$).+", effect="was not tested: Acked copied nodes by rsync"
     ),
     "no-provider": Rule(
-        names="wsrep_provider", values="none", effect="turns Galera off", way_on="Use --system mariadb"
+        names="wsrep_provider", values="none", effect="turns Galera off", advice="Use --system mariadb"
     ),
     "options-in-address": Rule(
         names="wsrep_cluster_address",
         values=r".*[?&](pc\.(ignore_|weight|npvo|recovery)|evs\.).*",
-        effect="sets timeouts or rules of the quorum, and Acked takes nothing from an address",
-        way_on=f"Move them to {PROVIDER_OPTIONS}",
+        effect="sets timeouts or quorum rules, and Acked does not copy options from an address",
+        advice=f"Move them to {PROVIDER_OPTIONS}",
     ),
     "new-cluster": Rule(
         names="wsrep_(cluster_address|new_cluster)|pc.bootstrap",
         values=rf"gcomm://(\?.*)?|{ON}",
-        effect="makes the node found a cluster of its own at each start. Acked's nodes joined the others",
+        effect="makes the node bootstrap a new cluster at each start. Acked's nodes joined the existing cluster",
         replicas=True,
     ),
     "weight": Rule(
         names="pc.weight",
         values="(?!1$).+",
-        effect="can let one node go on alone. Acked gave each node one vote",
+        effect="can let one node continue alone. Acked gave each node one vote",
     ),
     NO_BINLOG: Rule(names="log_bin", values=_SKIPPED, effect="is off, so Acked ran without a binary log"),
     **{

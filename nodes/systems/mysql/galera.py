@@ -1,10 +1,8 @@
-"""The system `galera`: MariaDB Galera Cluster. A position is the sequence number of a write set.
+"""The system `galera`: MariaDB Galera Cluster, with its settings, its risks and their fixes.
 
-Every member could take writes. Acked sends all clients to one of them, the *writer*, as a proxy does, and calls
-that node the primary. A server that starts without a quorum serves no SQL, so its position comes from a recovery
-before each start.
-
-What the settings of a Galera cluster guarantee, how they lose writes, and what mends that.
+Every member can accept writes. Like a proxy, Acked sends all clients to one member, the *writer*, and reports that
+node as the primary. A node's position is the sequence number of its last write set. A server that starts without a
+quorum does not answer SQL queries, so Acked reads the position with `--wsrep-recover` before each start.
 """
 
 import asyncio
@@ -67,7 +65,7 @@ class GaleraOptions(ReleaseOptions, frozen=True):
 
 
 class GaleraSettings(BaseSettings):
-    """The checked settings of a scenario; raises SettingError. `provider` has the user's options for Galera."""
+    """The validated settings of a scenario. `provider` has the user's provider options. Raises SettingError."""
 
     def __init__(self, config: SystemConfig, options: GaleraOptions) -> None:
         super().__init__(GALERA, config, options, _PRESETS)
@@ -86,7 +84,7 @@ class GaleraSettings(BaseSettings):
         ]
         self.timeouts = tuple(map(self._timeout, _TIMEOUTS))
         self.ports = options.chosen_ports(server=3306, group=4567, ist=4568, sst=4444)
-        # Each new view needs only a majority of the one before. So crashes can leave two members of any number.
+        # A new view needs only a majority of the previous view, so crashes can shrink any cluster to two members.
         contract = (
             contract_for(mode, config.nodes)
             .with_copies(quorum_shrinks=True, kill_destroys_replica_copy=True)
@@ -94,7 +92,7 @@ class GaleraSettings(BaseSettings):
             .with_reads(
                 stale_reads=True,
                 replicas_show_pending_writes=True,
-                isolation="read-committed",  # locks are local, and two nodes write while the clients move
+                isolation="read-committed",  # locks are local, and two nodes accept writes while clients move
             )
         )
         self.contract = replace(
@@ -105,7 +103,7 @@ class GaleraSettings(BaseSettings):
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a node has `shown`. Of the provider's hundred options, only the user's stay."""
+        """Return the settings that a node has `shown`. Only the provider options that the user set are listed."""
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
         return [*self.parameters.describe(own), ServerSetting("version", shown["version"], "the server")]
 
@@ -115,34 +113,34 @@ class GaleraSettings(BaseSettings):
         return self.parameters.deployment([cluster], self._warnings())
 
     def risks(self) -> Iterator[Risk]:
-        """Yield the risks of these settings, the gravest first."""
+        """Yield the risks of these settings, the most severe first."""
         yield from flush_risks(self)
         if self._no_quorum:
             yield Risk(
                 setting=PROVIDER_OPTIONS,
-                effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum goes on alone.",
+                effect=f"With {' and '.join(self._no_quorum)}, a node without a quorum keeps accepting writes.",
                 fault_scenarios=("primary-isolated", "replicas-down", "primary-paused", "logs-diverge"),
                 fix={_PROVIDER_PATH: join_options(self.provider | dict.fromkeys(self._no_quorum, "false"))},
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
         yield Risk(
-            effect="A node that shuts down leaves the quorum, so the last node acknowledges alone. "
-            "Stop the clients before you stop the last node but one.",
+            effect="A node that shuts down leaves the quorum, so the last node acknowledges writes alone. "
+            "Stop the clients before you stop the second-to-last node.",
             fault_scenarios=("replicas-stopped",),
             source=f"{_MANUAL}weighted-quorum.html",
         )
         yield Risk(
-            effect="The other members confirm a commit from memory, and apply it later.",
+            effect="The other members confirm a commit while it is only in their memory, and apply it later.",
             fault_scenarios=("flush-pending", "replicas-down"),
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         yield Risk(
             effect="Clients that write to several nodes at once can lose updates, and read stale rows."
         )
-        yield Risk(effect="An operator may start the cluster anew from a node that is not the most advanced.")
+        yield Risk(effect="An operator may bootstrap the cluster from a node that is not the most advanced.")
 
     def procedure(self, fix: Fix) -> Procedure:
-        """Return the steps of a fix. A new line of provider options would drop those that Acked left out."""
+        """Return the steps of a fix. They edit the provider options, as a new line would drop the omitted ones."""
         found = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
         if _PROVIDER_PATH not in fix:
             return found
@@ -176,22 +174,22 @@ _STATE = "data/grastate.dat"
 _TRANSFER = "data/sst_in_progress"
 _LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")  # process ids repeat after a boot
 _OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
-"""The script of a state transfer calls `sync`, which would flush the disks of all machines that share a kernel."""
+"""Limits the `sync` in the state transfer script, which would flush the disks of all machines on the same host."""
 
 _POLL_S = 0.2
 _RESTART_S = 5
 
 
 class GaleraServer(MariaDBPrograms[GaleraSettings]):
-    """The server of one node. Like MariaDB's service unit, it starts again after it has aborted.
+    """The Galera server of one node. Like MariaDB's service unit, this class restarts the server after an abort.
 
-    An idle process, the marker, runs beside it. Once a fault has ended the marker, nothing starts.
+    An idle marker process runs next to the server. If a fault kills the marker, the server is not restarted.
     """
 
     position: int | None = None
-    """The last known position: -1 without whole data, and None if the recovery has failed."""
-    founds = False
-    """Whether the last start has founded a new cluster, or the next one will."""
+    """The last known position. It is -1 if the data is missing or incomplete, and None if recovery failed."""
+    bootstraps = False
+    """Whether the current or next start bootstraps a new cluster."""
 
     _client = GaleraClient
     _no_files = "--defaults-file=/dev/null"  # the script of a state transfer would ignore --no-defaults
@@ -220,23 +218,23 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             *("--wsrep-sst-method=rsync", f"--wsrep-sst-receive-address={own['sst']}"),
         )
 
-    async def boot(self, *, founds: bool) -> None:
-        """Start the node on a machine on which nothing runs."""
+    async def boot(self, *, bootstraps: bool) -> None:
+        """Start the node. No process may be running on its machine."""
         await self.close()
         await self.account.make_home()
         if not await self.account.has("data"):
             await self._unpack_empty()
             await self.account.replace_data("new")
         self._marker = await self.machine.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
-        self.start(founds=founds)
+        self.start(bootstraps=bootstraps)
 
-    def start(self, *, founds: bool) -> None:
+    def start(self, *, bootstraps: bool) -> None:
         """Start the server in the background, unless a fault keeps the node down."""
-        self.founds, self._process = founds, None
+        self.bootstraps, self._process = bootstraps, None
         self._unit = asyncio.create_task(self._keep_running())
 
     async def leave(self, position: int) -> None:
-        """Stop the server, and make it forget its members. If it is ahead of `position`, it will need a copy."""
+        """Stop the server and delete its saved view. If it is ahead of `position`, force a full state transfer."""
         await self.close()
         if self._marker.returncode is None:
             if self._process:  # while it waits for a quorum, a server ignores SIGTERM
@@ -246,7 +244,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             )
 
     async def ask(self) -> Mapping[str, str]:
-        """Return the status variables, or none while the server waits to join. Raises NodeError."""
+        """Return the status variables, which are empty while the server waits to join. Raises NodeError."""
         try:
             rows = await self.admin.execute(_STATUS)
         except NodeError:
@@ -254,7 +252,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
                 raise
             return {}
         shown = {row["Variable_name"].removeprefix("wsrep_"): row["Value"] for row in rows}
-        self._has_answered, self.founds = True, False
+        self._has_answered, self.bootstraps = True, False
         if 0 <= (committed := int(shown.get("last_committed", -1))) < 2**63:
             self.position = committed
         return shown
@@ -280,22 +278,22 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         """Run the server until it ends, and return its exit status."""
         await self.account.write("bash-env", _OWN_SYNC)
         await self.account.run("rm", "-f", *_LEFTOVERS)
-        if self.founds and await self.account.has(_STATE):
+        if self.bootstraps and await self.account.has(_STATE):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
         command = (*self._command("data"), *self._options)
-        command += (*await self._recover(command), *["--wsrep-new-cluster"] * self.founds)
+        command += (*await self._recover(command), *["--wsrep-new-cluster"] * self.bootstraps)
         if self._marker.returncode is not None:
             return 0
         process = await self.account.start(self.programs[0], "BASH_ENV=$HOME/bash-env", *command)
         self._process, self._has_answered = process, False
         if self._marker.returncode is not None:
             await process.stop(grace_s=0)
-        while process.returncode is None:  # noqa: ASYNC110 - `wait` would hide a death from the report
+        while process.returncode is None:  # noqa: ASYNC110 - `wait` would hide a crash from the report
             await asyncio.sleep(_POLL_S)
         return process.returncode
 
     async def _recover(self, command: Sequence[str]) -> list[str]:
-        """Find the position, and return the option that names it. A half-made copy has a UUID of zeros."""
+        """Recover the position, and return the option that sets it. An incomplete copy has an all-zero UUID."""
         if (
             await self.machine.run(self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE))
         ).returncode:
@@ -326,7 +324,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._configure(self._settings, options.isolation)
         self.timeouts = self._settings.timeouts
         self._views: dict[str, set[str]] = {}
-        """The members that each node has listed in its last answer. A node that takes no queries lists none."""
+        """The members that each node listed in its last answer. The set is empty if the node refuses queries."""
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
 
     async def setup(self, cluster: Cluster) -> None:
@@ -338,8 +336,8 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         await together(server.introduce(list(cluster.machines.values())) for server in self._servers.values())
 
     async def start(self, machine: Machine) -> None:
-        founds = len(self._servers) == 1 or (machine.name == self._writer and not self._formed)
-        await self._servers[machine.name].boot(founds=founds)
+        bootstraps = len(self._servers) == 1 or (machine.name == self._writer and not self._formed)
+        await self._servers[machine.name].boot(bootstraps=bootstraps)
 
     async def form(self) -> None:
         """Wait for all members, and flush the files that their state transfers have copied."""
@@ -350,7 +348,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask a node. It becomes the writer if it takes queries, and its quorum has lost the writer."""
+        """Return a node's status. A ready node becomes the writer if the old writer has left its quorum."""
         server = self._servers[node]
         try:
             shown = await server.ask()
@@ -363,16 +361,16 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             copying = any(self._views.values()) and await server.account.has(_TRANSFER)
             return NodeStatus(
                 role=Role.UNKNOWN,
-                epoch=self._epoch * server.founds,
+                epoch=self._epoch * server.bootstraps,
                 flushed=None if server.position is None else max(0, server.position),
                 counts=False,
                 joining=() if any(self._views.values()) else (node,),
-                needs_operator=not (quorum or copying or server.founds),
-                note="receives a state transfer" if copying else "waits to join a quorum",
+                needs_operator=not (quorum or copying or server.bootstraps),
+                note="receiving a state transfer" if copying else "waiting to join a quorum",
             )
         listed = shown["incoming_addresses"].split(",")
         view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
-        # In a split brain the writer has dropped this node, too. The clients then stay where they are.
+        # In a split brain, the writer's view also excludes this node. The clients then stay with the writer.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)
@@ -394,22 +392,22 @@ class GaleraSystem(SqlSystem[GaleraServer]):
 
     async def switch_over(self, node: str) -> None:
         if not (await self.status(node)).counts:
-            raise OperationFailed(f"{node} is no member of a quorum")
+            raise OperationFailed(f"{node} is not a member of a quorum")
         self._write_to(node)
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Move the clients. If no node has a quorum, `force` stops all servers and starts anew from `node`."""
+        """Move the clients to `node`. If there is no quorum, `force` bootstraps the cluster again from `node`."""
         status = await self.status(node)
         if not force or any(self._views.values()):
             await self.switch_over(node)
             return
-        founder = None
+        bootstrap_node = None
         try:
             await together(server.leave(status.flushed or 0) for server in self._servers.values())
-            self._write_to(founder := node)
+            self._write_to(bootstrap_node := node)
         finally:
             for name, server in self._servers.items():
-                server.start(founds=name == founder)
+                server.start(bootstraps=name == bootstrap_node)
 
     async def compare(self, one: str, other: str) -> int | None:
         first, second = (await self.status(one)).flushed, (await self.status(other)).flushed

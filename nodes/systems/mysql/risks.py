@@ -1,9 +1,8 @@
-"""How the settings of MySQL and MariaDB lose writes, what the servers log then, and what mends it.
+"""The settings with which MySQL and MariaDB can lose writes, and the steps that fix them on running servers.
 
-How an operator applies a fix to running servers of MySQL or MariaDB.
-
-Semi-sync needs other lines on the primary than on a replica. With the source side on, a replica waits for replicas
-of its own after each transaction that it logs. Without a timeout it then stops applying for good.
+Semi-sync needs different options on the primary and on the replicas. If its source side is enabled on a replica,
+the replica waits for replicas of its own after each transaction that it logs. Without a timeout, it then stops
+applying transactions permanently.
 """
 
 from collections.abc import Iterator, Mapping
@@ -15,8 +14,8 @@ from harness.api.servers import timeout_s
 from nodes.systems.configuration import (
     FAILOVERS,
     FLUSH_STEP,
-    LEFT_ALONE,
     POWER_CUTS,
+    PRIMARY_WITHOUT_REPLICAS,
     RESTARTS,
     is_on,
     parameters_of,
@@ -37,17 +36,17 @@ _PAGES = {  # in the manuals of MySQL and of MariaDB
 
 
 def find_risks(settings: BinlogSettings) -> Iterator[Risk]:
-    """Yield the risks of these settings, the gravest first."""
+    """Yield the risks of these settings, the most severe first."""
     yield from flush_risks(settings)
     if settings.flavor is not MYSQL:
         yield Risk(
-            effect="After a failed flush the primary goes on. A power cut then leaves a hole in its binary log.",
+            effect="The primary continues after a failed flush. A power cut then leaves a gap in its binary log.",
             log="Error writing file 'binlog' .errno: 5",
         )
     if settings.has_binlog:
-        yield from _waiting(settings)
-        yield from _relay_log(settings)
-    yield from _untested(settings)
+        yield from _semi_sync_risks(settings)
+        yield from _relay_log_risks(settings)
+    yield from _untested_risks(settings)
 
 
 def _risk(
@@ -56,11 +55,11 @@ def _risk(
     page: str,
     effect: str,
     *fault_scenarios: str,
-    mend: str | int = "",
+    safe_value: str | int = "",
     log: str = "",
 ) -> Risk:
     source = settings.flavor.manual + _PAGES[page][settings.flavor is not MYSQL]
-    fix = {} if mend == "" else {f"parameters.{name}": mend}
+    fix = {} if safe_value == "" else {f"parameters.{name}": safe_value}
     skips = (Copy.PRIMARY_DISK,) if set(POWER_CUTS) <= set(fault_scenarios) else ()
     return Risk(
         setting=name,
@@ -78,28 +77,28 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
     values = settings.parameters.values
     if settings.has_binlog and values["sync_binlog"] != "1":
         effect = (
-            "A commit returns before the binary log is flushed, so a power cut takes the end of that log."
+            "A commit returns before the binary log is flushed, so a power cut loses the end of that log."
         )
         ahead = "fatal error 1236|more GTIDs than the (source|master)"
-        yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, mend=1, log=ahead)
+        yield _risk(settings, "sync_binlog", "binlog", effect, *POWER_CUTS, safe_value=1, log=ahead)
     if (level := values[name := "innodb_flush_log_at_trx_commit"]) in ("0", "2"):
         effect = f"A commit returns before InnoDB has {'written' if level == '0' else 'flushed'} its log."
         fault_scenarios, stopped = RESTARTS if level == "0" else POWER_CUTS, "Error_code: (MY-00)?(1032|1062)"
-        yield _risk(settings, name, "innodb", effect, *fault_scenarios, mend=1, log=stopped)
+        yield _risk(settings, name, "innodb", effect, *fault_scenarios, safe_value=1, log=stopped)
     if values[name := "innodb_flush_method"].lower() in ("nosync", "littlesync"):
-        yield _risk(settings, name, "innodb", "InnoDB leaves out flushes.", *POWER_CUTS, mend="fsync")
+        yield _risk(settings, name, "innodb", "InnoDB skips flushes.", *POWER_CUTS, safe_value="fsync")
     if is_on(values.get(name := "debug_no_sync")):
-        yield _risk(settings, name, "innodb", "The server leaves out flushes.", *POWER_CUTS, mend=0)
+        yield _risk(settings, name, "innodb", "The server skips flushes.", *POWER_CUTS, safe_value=0)
     if settings.has_binlog and values.get(name := "binlog_error_action", "").upper() == "IGNORE_ERROR":
-        effect = "After a disk error the primary stops logging, and commits what no replica will get."
+        effect = "After a disk error the primary stops logging, so no replica receives its later commits."
         fault_scenarios, log = ("flush-fails", "disk-fills"), "turning logging off"
-        yield _risk(settings, name, "binlog", effect, *fault_scenarios, mend="ABORT_SERVER", log=log)
+        yield _risk(settings, name, "binlog", effect, *fault_scenarios, safe_value="ABORT_SERVER", log=log)
     if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
-        effect = "Recovery can't mend a page that a power cut has torn. These runs tear no page."
-        yield _risk(settings, name, "innodb", effect, mend="ON")
+        effect = "Recovery cannot repair a page that a power cut has torn. These runs do not tear pages."
+        yield _risk(settings, name, "innodb", effect, safe_value="ON")
 
 
-def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
+def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
     values, timeout = settings.parameters.values, settings.of_source("timeout")
     sides = (f"{settings.source}_enabled", f"{settings.replica}_enabled")
     gave_up = "Timeout waiting for reply of binlog"
@@ -107,70 +106,86 @@ def _waiting(settings: BinlogSettings) -> Iterator[Risk]:
         effect = (
             "Semi-sync is off on this side, or its plugin is not loaded. So no replica confirms a commit."
         )
-        # The file may say "on" in vain, with a loose option. Acked keeps the server's answer to an equal text.
+        # A loose option can be "ON" without effect. Use another spelling, or Acked reuses the server's old value.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
         return
     if (seconds := timeout_s(values, timeout, unit_s=0.001)) < NEVER_MS // 1000:
-        effect = "After this many milliseconds the primary stops waiting for replicas, and tells no client."
+        effect = (
+            "After this many milliseconds the primary stops waiting for replicas, without informing clients."
+        )
         fault_scenarios = (
-            (*LEFT_ALONE, "flush-pending") if seconds < 2 else LEFT_ALONE if seconds <= _DAY_S else ()
+            (*PRIMARY_WITHOUT_REPLICAS, "flush-pending")
+            if seconds < 2
+            else PRIMARY_WITHOUT_REPLICAS
+            if seconds <= _DAY_S
+            else ()
         )
         log = gave_up if fault_scenarios else ""
-        risk = _risk(settings, timeout, "semi-sync", effect, *fault_scenarios, mend=NEVER_MS, log=log)
+        risk = _risk(settings, timeout, "semi-sync", effect, *fault_scenarios, safe_value=NEVER_MS, log=log)
         yield replace(risk, skips=(Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)) if seconds < 2 else risk
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
-        yield _risk(settings, name, "semi-sync", effect, *LEFT_ALONE, mend=1, log="replication switched OFF")
+        yield _risk(
+            settings,
+            name,
+            "semi-sync",
+            effect,
+            *PRIMARY_WITHOUT_REPLICAS,
+            safe_value=1,
+            log="replication switched OFF",
+        )
     if values[name := "sync_relay_log"] != "1":
         effect = "A replica confirms a commit before it has flushed its relay log."
-        yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", mend=1)
+        yield _risk(settings, name, "replica", effect, LATE_POWER, "flush-pending", safe_value=1)
 
 
-def _relay_log(settings: BinlogSettings) -> Iterator[Risk]:
+def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
     restarts = (LATE_RESTART, LATE_POWER, "replicas-down", "replicas-stopped", "flush-pending")
     if settings.parameters.values[name := "sync_relay_log"] != "1":
-        effect = "A power cut tears the relay log. The replica stops there until somebody repairs it."
+        effect = "A power cut can corrupt the relay log. The replica then stops until the log is repaired."
         torn = "corrupted data in log event|Relay log read failure|Failed to (open|initialize) the relay log"
-        yield _risk(settings, name, "replica", effect, mend=1, log=torn)
+        yield _risk(settings, name, "replica", effect, safe_value=1, log=torn)
     if not settings.semi_sync:  # no commit has waited for a relay log
         return
     if settings.flavor is not MYSQL:
         yield Risk(
-            effect="A replica that uses GTIDs deletes its relay log when it restarts, applied or not.",
+            effect="A replica that uses GTIDs deletes its relay log when it restarts, even unapplied events.",
             fault_scenarios=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
     elif is_on(settings.parameters.values[name := "relay_log_recovery"]):
-        effect = "A replica drops its relay log when it restarts, applied or not."
-        yield _risk(settings, name, "replica", effect, *restarts, mend=0)
+        effect = "A replica discards its relay log when it restarts, even unapplied events."
+        yield _risk(settings, name, "replica", effect, *restarts, safe_value=0)
 
 
-def _untested(settings: BinlogSettings) -> Iterator[Risk]:
+def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
     values, replica, is_mysql = settings.parameters.values, settings.flavor.replica, settings.flavor is MYSQL
     if settings.semi_sync and values[name := settings.of_source("wait_point")].upper() == "AFTER_COMMIT":
         effect = "Other clients can read a commit before a replica has it. A failover can lose what they saw."
         known_issue = "11c-mysql-after-commit" if is_mysql else "11a-mariadb-after-commit"
-        yield replace(_risk(settings, name, "semi-sync", effect, mend="AFTER_SYNC"), known_issue=known_issue)
+        yield replace(
+            _risk(settings, name, "semi-sync", effect, safe_value="AFTER_SYNC"), known_issue=known_issue
+        )
     for name, strict in ((f"{replica}_skip_errors", "OFF"), (f"{replica}_exec_mode", "STRICT")):
         if values[name].upper() not in (strict, ""):
-            effect = "A replica skips changes that it can't apply, and then lacks them."
-            yield _risk(settings, name, "replica", effect, mend=strict)
+            effect = "A replica skips changes that it cannot apply, so they are missing from its data."
+            yield _risk(settings, name, "replica", effect, safe_value=strict)
     yield Risk(
         effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
     )
     yield Risk(
         effect="Acked did not see SET GLOBAL, the server's command line, or how your "
-        "replicas are set up. Its own replicas follow by GTID, and without a delay."
-        + " It sees SET PERSIST only in a mysqld-auto.cnf that you name or put beside your file."
+        "replicas are set up. Its own replicas use GTIDs and have no delay."
+        + " It sees SET PERSIST only in a mysqld-auto.cnf that you name or put next to your file."
         * is_mysql
     )
 
 
 _SKIP_FLUSHES = {"innodb_flush_method", "debug_no_sync"}
 _NEED_RESTART = {*_SKIP_FLUSHES, "innodb_doublewrite", "replica_skip_errors", "slave_skip_errors"}
-_ONLY_IN_FILE = {*_NEED_RESTART, "relay_log_recovery"}  # the last one acts only when the server starts
+_ONLY_IN_FILE = {*_NEED_RESTART, "relay_log_recovery"}  # relay_log_recovery has an effect only at startup
 
 _APPEND = "append this file to the last option file that the server reads"
 _AFTERWARDS = {
@@ -179,19 +194,22 @@ _AFTERWARDS = {
     ),
     **dict.fromkeys(
         ("replica_skip_errors", "slave_skip_errors", "replica_exec_mode", "slave_exec_mode"),
-        "A replica stops at a change that it can't apply. Clone a replica again if it has skipped any.",
+        "A replica stops at a change that it cannot apply. Clone a replica again if it has skipped any.",
     ),
     "sync_relay_log": "A replica flushes each event, and may lag more.",
-    "relay_log_recovery": "A replica with a damaged relay log stops until somebody repairs it.",
-    "binlog_error_action": "A server exits if it can't write its binary log.",
+    "relay_log_recovery": "A replica with a damaged relay log stops until the log is repaired.",
+    "binlog_error_action": "A server exits if it cannot write its binary log.",
 }
 _AFTER_SEMI_SYNC = (
     "Commits block while too few replicas answer.",
-    "If the network loses an acknowledgement, that commit keeps its locks until a later one arrives (case 13g).",
-    "Each failover must move the source side. Give the new primary the primary's commands and lines before it "
-    "takes writes. Give the old primary a replica's lines before it starts again.",
+    "If the network loses an acknowledgement, that commit keeps its locks until a later acknowledgement arrives "
+    "(known issue 13g).",
+    "Each failover must move the source side of semi-sync. Apply the primary's commands and lines to the new "
+    "primary before it accepts writes. Apply a replica's lines to the old primary before it starts again.",
 )
-_MARIADB_DEADLOCK = "After a partition, the primary may deadlock, so that all commits block (case 13h)."
+_MARIADB_DEADLOCK = (
+    "After a partition, the primary may deadlock, so that all commits block (known issue 13h)."
+)
 
 
 def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
@@ -233,7 +251,7 @@ def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
 
 
 def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> Iterator[tuple[str, ...]]:
-    """The replicas come first, so that no commit waits in vain."""
+    """Yield the steps that enable semi-sync. Replicas are changed first, so that they can confirm commits."""
     source, replica = settings.source, settings.replica
     enabled = f"{source}_enabled"
     waits = {name: value for name, value in values.items() if name.startswith(source) and name != enabled}

@@ -1,4 +1,4 @@
-"""What the servers of MySQL and MariaDB have in common: how they are initialized, started and promoted."""
+"""Base classes that initialize, start and promote one MySQL or MariaDB server."""
 
 import abc
 import re
@@ -25,20 +25,20 @@ GRANT SELECT, INSERT, UPDATE ON acked.* TO acked;
 {table};
 """
 _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tablespaces)|lower_case\w+)=")
-"""The options that shape a new data directory."""
+"""The options that determine the layout of a new data directory."""
 
 
 SettingsT = TypeVar("SettingsT", bound=BaseSettings)
 
 
 class BaseServer(abc.ABC, Generic[SettingsT]):
-    """The programs, accounts and options of one node, however it replicates. Its files are in `data`."""
+    """The programs, accounts and options of one node, for any type of replication. Its files are in `data`."""
 
     user: str
     programs: tuple[str, ...]
-    """The server comes first."""
+    """The required programs. The first is the server."""
     dry_run: tuple[str, ...]
-    """The options with which the server only checks its other options, and prints only errors."""
+    """The options that make the server validate its configuration, print any errors, and exit."""
     _client = MySQLClient
     _no_files = "--no-defaults"
     _operator: Mapping[str, str] = {"user": "operator", "init_command": "SET sql_notes = 0"}
@@ -81,11 +81,9 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
 
     async def _check_options(self, files: Configuration, version: str) -> None:
-        """Raise NodeError with the server's reason if it refuses the files. It gets no value that is left out."""
-        server, directories = (
-            self.programs[0],
-            self._directories(""),
-        )  # or else MariaDB opens the host's own data
+        """Raise NodeError if the server rejects an option. Omitted options are checked without their values."""
+        # Without these directories, MariaDB would open the host's own data.
+        server, directories = self.programs[0], self._directories("")
         await self._run(server, *directories, *self._parameters(), *self.dry_run)
         listing = await self._run(server, *directories, "--help", "--verbose")
         names = unlisted_options(self._settings.flavor, files, listing, version)
@@ -115,7 +113,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
             self._settings.build.current(self.machine, self.programs[0]),
             *(self._no_files, *self._directories(directory), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
-            "--socket=",  # none: after a crash, its lock file may name a process that exists again
+            "--socket=",  # no socket, because after a crash its lock file may contain a reused process ID
         )
 
     async def _run(self, program: str, *options: str, stdin: str = "") -> str:
@@ -134,7 +132,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
 
 
 class BinlogServer(BaseServer[BinlogSettings], SqlServer):
-    """Starts read-only, and replicates only when asked to."""
+    """A server that replicates by its binary log. It starts read-only, and replicates only after `follow`."""
 
     async def start(self, primary: Machine) -> Process:
         await self.admin.close()
@@ -171,7 +169,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     async def demote(self, successor: Machine) -> int:
-        """Become read-only, which waits for the commits in progress. The server gives up before Acked does."""
+        """Make the server read-only, which waits for running commits. The server times out before Acked does."""
         await self.execute(f"SET SESSION lock_wait_timeout = {WAIT_S // 3:.0f}, GLOBAL read_only = 1")
         return await self._logged()
 
@@ -190,7 +188,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self.execute("START REPLICA")  # as the server does by default when it restarts
 
     async def link(self) -> dict[str, Any]:
-        """Return the status of the link to the primary, with MySQL's names. It is empty if there is no link."""
+        """Return SHOW REPLICA STATUS with MySQL's column names. It is empty if the server is not a replica."""
         return {
             name.replace("Master", "Source").replace("Slave", "Replica"): value
             for row in await self.admin.execute("SHOW REPLICA STATUS")
@@ -198,7 +196,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         }
 
     async def is_receiving(self) -> bool:
-        """Return whether a replica is connected to the primary. Raises NodeError if its last try has failed."""
+        """Return whether a replica is connected to the primary. Raises NodeError if its last attempt failed."""
         link = await self.link()
         if error := link.get("Last_IO_Error"):
             raise NodeError(f"{self.machine.name}: {error}")

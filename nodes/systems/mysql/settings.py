@@ -1,4 +1,4 @@
-"""How a scenario's mode and settings become the server's options, and which contract follows from those."""
+"""Derives the options of a MySQL or MariaDB server, and its contract, from a scenario's mode and settings."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,14 +18,14 @@ from harness.api import (
     contract_for,
 )
 from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter, timeout_s
-from nodes.systems.configuration import ALONE, Parameters, is_on, roles
+from nodes.systems.configuration import SINGLE_NODE_ADVICE, Parameters, is_on, roles
 from nodes.systems.mysql.configuration import (
     GALERA,
     MYSQL,
     NO_BINLOG,
-    PLUG_IN,
+    PLUGIN_LOAD_ADD,
     Flavor,
-    as_read_by,
+    filter_for_version,
     for_version,
 )
 from nodes.systems.releases import Build, ReleaseOptions
@@ -34,10 +34,10 @@ from nodes.systems.sql.system import FailoverKind, SqlSettings
 CONNECT_RETRY_S = 1
 
 NEVER_MS = 2**32 - 1
-"""The longest timeout of semi-sync that every server takes: 49 days."""
+"""The longest semi-sync timeout that every server accepts: 49 days."""
 
 _FIRST_WRITE_S = 30
-"""A run can't begin if its first write takes longer."""
+"""A run cannot begin if its first write takes longer."""
 
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
 _MODELS = {
@@ -45,7 +45,7 @@ _MODELS = {
     "repeatable-read": "read-committed",
     "serializable": "serializable",
 }
-"""The model of each isolation level. At repeatable read, InnoDB's writes ignore the transaction's snapshot."""
+"""The consistency model of each isolation level. At repeatable read, InnoDB's writes ignore the snapshot."""
 
 
 class BinlogOptions(ReleaseOptions, frozen=True):
@@ -57,7 +57,7 @@ class BinlogOptions(ReleaseOptions, frozen=True):
 
 
 class BaseSettings(SqlSettings):
-    """The options of a server, however it replicates. Without files, it gets the `presets`."""
+    """The options of a server, for any type of replication. The `presets` apply if the user gave no files."""
 
     def __init__(
         self, flavor: Flavor, config: SystemConfig, options: ReleaseOptions, presets: Mapping[str, str]
@@ -67,7 +67,7 @@ class BaseSettings(SqlSettings):
         answers = self.files.answers if self.files else ()
         self._version = next((each.value for each in answers if each.name == "version"), "")
         if self.files and self._version:
-            config = replace(config, configuration=as_read_by(self.files, self._version))
+            config = replace(config, configuration=filter_for_version(self.files, self._version))
         self.has_binlog = _has_binlog(flavor, config)
         self.parameters = Parameters(flavor.dialect, config, options, presets)
         if not self.has_binlog:
@@ -79,19 +79,19 @@ class BaseSettings(SqlSettings):
         for line in (*self.files.taken, *self.files.watched) if self.files and self._version else ():
             matters = line.name in self.flavor.dialect.durable or line.name == "log_bin"
             if matters and not for_version(line.origin, self._version):
-                yield f"{line.origin}: {line.name} did not count: Acked ran {self.flavor.name} {self._version}."
+                yield f"{line.origin}: {line.name} was ignored: Acked ran {self.flavor.name} {self._version}."
 
 
 class BinlogSettings(BaseSettings):
-    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
+    """The validated settings of a scenario. Raises SettingError if the parameters contradict the mode.
 
-    `source` and `replica` begin the names of the options of semi-sync's two sides.
+    `source` and `replica` are the prefixes of the semi-sync options for the primary and for a replica.
     """
 
     def __init__(self, flavor: Flavor, config: SystemConfig, options: BinlogOptions) -> None:
         super().__init__(flavor, config, options, _presets(flavor, config.mode))
         if not self.has_binlog and len(config.nodes) > 1:
-            why = f"is not set, and nothing replicates without a binary log. {ALONE}"
+            why = f"is not set, and nothing replicates without a binary log. {SINGLE_NODE_ADVICE}"
             raise self.parameters.refusal("log_bin", why)
         self._check_persisted()
         self.source = self._choose_side(flavor.source, "master")
@@ -103,7 +103,7 @@ class BinlogSettings(BaseSettings):
         point = values[f"{self.source}_wait_point"].upper()
         count = values[self.of_source("wait_for_{}_count")]
         k = int(count) if self.semi_sync and count.isdecimal() else 1
-        if not config.configuration:  # the server says what is wrong with a file
+        if not config.configuration:  # with a file, the server itself reports invalid values
             if mode is not config.mode:
                 raise SettingError("parameters", f"these parameters mean the mode {mode}, not {config.mode}")
             if point not in _WAIT_POINTS:
@@ -115,9 +115,9 @@ class BinlogSettings(BaseSettings):
         unconfirmed = self.semi_sync and not is_on(values[f"{self.replica}_enabled"])
         if unconfirmed and timeout_s(values, self.of_source("timeout"), unit_s=0.001) > _FIRST_WRITE_S:
             side = f"{self.replica}_enabled"
-            why = f"makes commits wait in vain, because {side} is off"
-            way_on = f"If your replicas have it on, add --set settings.parameters.{side}=ON"
-            raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {way_on}")
+            why = f"makes commits wait for a confirmation that never comes, because {side} is off"
+            advice = f"If your replicas have it on, add --set settings.parameters.{side}=ON"
+            raise self.parameters.refusal(f"{self.source}_enabled", f"{why}. {advice}")
         self.ports = options.chosen_ports(server=3306)
         visibility, failover = _WAIT_POINTS.get(point, Visibility.ON_ACK), Failover(options.failover)
         self.contract = (
@@ -133,11 +133,11 @@ class BinlogSettings(BaseSettings):
         )
 
     def of_source(self, name: str) -> str:
-        """Return the whole name of an option of the source side. `{}` stands for its word for a replica."""
+        """Return the full name of a semi-sync option of the primary. `{}` becomes "replica" or "slave"."""
         return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a primary has `shown`. A side whose plugin is not loaded is off."""
+        """Return the settings that a primary has `shown`. A semi-sync side without its plugin is listed as off."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
         found = [
             replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
@@ -145,12 +145,12 @@ class BinlogSettings(BaseSettings):
             else each
             for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
         ]
-        plugins = (line for line in self.parameters.lines if line.name == PLUG_IN)
+        plugins = (line for line in self.parameters.lines if line.name == PLUGIN_LOAD_ADD)
         found.append(ServerSetting("version", shown["version"], "the server"))
-        return [*found, *(ServerSetting(PLUG_IN, str(line.value), line.origin) for line in plugins)]
+        return [*found, *(ServerSetting(PLUGIN_LOAD_ADD, str(line.value), line.origin) for line in plugins)]
 
     def deployment(self) -> Deployment:
-        """Describe the cluster, and what Acked switches with a node's role."""
+        """Describe the cluster, including the options that Acked sets according to a node's role."""
         cluster = [roles(self.contract.nodes)]
         if not self.has_binlog:
             cluster.append("The server has no binary log.")
@@ -171,14 +171,15 @@ class BinlogSettings(BaseSettings):
         name, file = "persisted_globals_load", self.flavor.dialect.persisted
         was_read = file and self.files and any(each.endswith(file) for each in self.files.files)
         if was_read and not is_on(self.parameters.values.get(name, "1")):
-            why = f"is off, so the server ignores {file}. Test a copy of your other files without that one"
+            why = f"is off, so the server ignores {file}. Test a copy of your other files without {file}"
             raise self.parameters.refusal(name, why)
 
     def _choose_side(self, word: str, old_word: str) -> str:
-        """MySQL has a plugin for each word. Most hosts load it by INSTALL PLUGIN, which no file shows.
+        """Return the prefix of the options for one side of semi-sync, and load its plugin if necessary.
 
-        A server without the plugin refuses its options. So an option that is not loose proves the plugin.
-        Without such a proof the file's words count, because a server can't load the plugins of both words.
+        MySQL has separate plugins for the old and new names, and cannot load both. Most hosts use INSTALL PLUGIN,
+        which is not visible in any file. A server rejects the options of a missing plugin, so an option without
+        `loose` implies that its plugin is installed. Otherwise, the names that the file uses decide.
         """
         lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
@@ -187,7 +188,9 @@ class BinlogSettings(BaseSettings):
                 return f"rpl_semi_sync_{each}"
         for each in words:
             if any(line.name.startswith(f"rpl_semi_sync_{each}_") and not line.loose for line in lines):
-                lines.append(ConfigLine(PLUG_IN, f"semisync_{each}.so", "Acked, in place of INSTALL PLUGIN"))
+                lines.append(
+                    ConfigLine(PLUGIN_LOAD_ADD, f"semisync_{each}.so", "Acked, in place of INSTALL PLUGIN")
+                )
                 return f"rpl_semi_sync_{each}"
         said = " ".join((loaded, *(line.name for line in lines)))
         is_old = re.search("semi_?sync_(master|slave)", said) and not re.search(
@@ -197,7 +200,7 @@ class BinlogSettings(BaseSettings):
 
 
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
-    """Unless a file says otherwise, MySQL has a binary log and MariaDB has none."""
+    """Return whether the binary log is enabled. By default, it is enabled in MySQL and disabled in MariaDB."""
     if not (files := config.configuration):
         return flavor is not GALERA
     said = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
@@ -205,7 +208,7 @@ def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
 
 
 def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
-    """Return the durable choices for a mode. The servers' own defaults are weaker."""
+    """Return durable settings for a mode. The servers' own defaults are weaker."""
     source, waits = f"rpl_semi_sync_{flavor.source}", str(int(mode is not Mode.ASYNC))
     return {
         f"{source}_enabled": waits,
@@ -214,7 +217,7 @@ def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
         f"{source}_timeout": str(NEVER_MS),
         "sync_binlog": "1",
         "sync_relay_log": "1" if mode is Mode.SEMI_SYNC else "10000",
-        # Replication resumes soon after a fault is healed, and clients that gave up do not pile up.
+        # Replication resumes soon after a fault is healed, and sessions of timed-out clients do not accumulate.
         **flavor.reconnecting,
         "innodb_lock_wait_timeout": "3",
     }

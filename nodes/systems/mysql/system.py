@@ -1,11 +1,9 @@
-"""What the systems `mysql` and `mariadb` share: one primary, and replicas that read its binary log.
+"""The systems `mysql` and `mariadb`: one primary, and replicas that read its binary log.
 
-The system `mysql`. A position is the number of GTIDs in a set.
+In MySQL, a node's position is the number of GTIDs that it has. A new or diverged node starts empty and replays
+the primary's whole binary log. This needs no other program, and works while commits are waiting for a replica.
 
-A new or diverged node starts empty, and replays the primary's whole binary log. That needs no program but the
-server, and it works while the primary's commits wait for a replica.
-
-The system `mariadb`. Positions are sequence numbers of GTIDs, and a node is cloned by a dump.
+In MariaDB, a node's position is the sequence number of its last GTID, and a node is cloned from a dump.
 """
 
 import asyncio
@@ -42,13 +40,13 @@ ServerT = TypeVar("ServerT", bound=BinlogServer)
 _APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
 _FAULT_SCENARIOS = {
     LATE_RESTART: OwnFaultScenario(
-        what="all replicas apply late, the primary is lost, and they restart",
+        what="all replicas apply late, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
         after={"kill": InjectionSpec(target="replicas")},
     ),
     LATE_POWER: OwnFaultScenario(
-        what="all replicas apply late, the primary is lost, and they lose power",
+        what="all replicas apply late, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
         after={"power-cut": InjectionSpec(target="replicas")},
@@ -58,7 +56,7 @@ _OPERATIONS: Mapping[str, Collection[Effect]] = {"stop_applying": ()}
 
 
 class BinlogSystem(OperatedSystem[ServerT]):
-    """A subclass names its flavor and the class of its servers."""
+    """The base class of `mysql` and `mariadb`. A subclass sets `_flavor` and `_server`."""
 
     operations = _OPERATIONS
     fault_scenarios = _FAULT_SCENARIOS
@@ -79,7 +77,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
             self.timeouts += (server_timeout(self._settings.parameters.values, timeout, unit_s=0.001),)
 
     async def form(self) -> None:
-        """A replica that can't connect looks up to date while the log is empty, so wait for the connections."""
+        """Also wait until the replicas connect. While the log is empty, a disconnected one looks up to date."""
         await super().form()
         for server in list(self._servers.values())[1:]:
             await until("a replica to connect", server.is_receiving)
@@ -101,7 +99,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
         """Make a replica lag until the next failover or restart. It still receives and acknowledges events."""
         server = self._servers[node]
         if (await server.link()).get("Replica_SQL_Running") != "Yes":
-            raise OperationFailed("no SQL thread runs")
+            raise OperationFailed("the SQL thread is not running")
         await server.execute("STOP REPLICA SQL_THREAD")
         link = await server.link()
         return ", ".join(f"{name} is {link[name]}" for name in ("Replica_SQL_Running", "Replica_IO_Running"))
@@ -120,7 +118,7 @@ _MYSQL_APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
 
 
 class MySQLServer(BinlogServer):
-    """The server of one node."""
+    """The MySQL server of one node."""
 
     user = "daemon"  # every Linux has it, and conda-forge's package creates no user
     programs = ("mysqld",)
@@ -134,7 +132,7 @@ class MySQLServer(BinlogServer):
     async def _initialize(self, *options: str) -> None:
         schema = f"--init-file={self.account.home}/schema.sql"
         await self._run("mysqld", "--initialize-insecure", *options, *_QUICK, schema)
-        # Each copy draws its own UUID. The redo log has nothing to recover, and would double the archive.
+        # Each copy generates its own UUID. The redo log has nothing to recover, and would double the archive.
         await self.account.run("sh", "-c", "rm new/auto.cnf new/#innodb_redo/*")
 
     async def _logged(self) -> int:
@@ -197,7 +195,7 @@ class MariaDBPrograms(BaseServer[SettingsT]):
 
 
 class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
-    """The server of one node."""
+    """The MariaDB server of one node."""
 
     async def back_up(self, source: Machine, name: str) -> None:
         snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
@@ -206,7 +204,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.run("mv", "partial", name)
 
     async def restore(self, name: str) -> None:
-        """Load a dump into a new directory, through a server that clients can't reach."""
+        """Load a dump into a new directory, through a server that clients cannot reach."""
         await self._unpack_empty()
         server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
         client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")

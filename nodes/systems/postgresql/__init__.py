@@ -1,1 +1,1 @@
-"""PostgreSQL with streaming replication; an operator, Acked or Patroni fails over."""
+"""PostgreSQL with streaming replication. Failover is performed by an operator, by Acked or by Patroni."""

@@ -1,12 +1,11 @@
-"""A PostgreSQL client that needs only a connection string, and reports honest outcomes.
+"""A PostgreSQL client that distinguishes definite failures from unknown outcomes.
 
-Each statement is sent once, and commits by itself unless `begin` came first. It has failed if there was no
+Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
 connection, or if the server rolled it back. After any other error the outcome is unknown.
 
-Sends statements through libpq, below psycopg's cursors.
-
-A cancelled call of a cursor cancels the statement on the server, and so ends a commit's wait for its standby: the
-harness's timeout would become a fault. Cursors also take several times the CPU for each statement.
+The client calls libpq directly. Canceling a call of a psycopg cursor would cancel the statement on the server,
+which ends a commit's wait for its standby. A client timeout would then act as a fault. Cursors also need several
+times as much CPU time.
 """
 
 import asyncio
@@ -33,7 +32,7 @@ class PostgresConnection:
     async def execute(self, statement: str, arguments: Sequence[Any], cancel_after_s: float | None) -> Rows:
         """Return the rows of a statement, whose `%s` stand for the arguments. Raises psycopg.Error.
 
-        Only `cancel_after_s` cancels the statement on the server. The call then still waits for the answer.
+        The statement is canceled on the server only after `cancel_after_s`. The call still waits for the answer.
         """
         self._send(statement, arguments)
         while self._libpq.flush():  # the statement is larger than the socket's buffer
@@ -53,7 +52,7 @@ class PostgresConnection:
         return self._rows(results[0])
 
     def close(self) -> None:
-        """Hang up. The server goes on with a running statement."""
+        """Close the connection. The server continues to execute a running statement."""
         self._libpq.finish()
 
     def _send(self, statement: str, arguments: Sequence[Any]) -> None:
@@ -72,7 +71,9 @@ class PostgresConnection:
                 try:
                     self._libpq.consume_input()
                 except psycopg.Error:
-                    self._raise_first_error(results)  # the server may have said why it hangs up
+                    self._raise_first_error(
+                        results
+                    )  # the server may have sent a reason before it disconnected
                     raise
             if (result := self._libpq.get_result()) is None:
                 return
@@ -133,11 +134,11 @@ _ROLLED_BACK = (
 
 
 class PostgresClient:
-    """A client of the server at `conninfo`, a libpq connection string. Replies name `node` as their sender.
+    """A client of the server at `conninfo`, a libpq connection string. `node` is recorded in each reply.
 
-    A commit that succeeds with a warning is degraded, unless `ignore_warnings` is set. With `cancel_after_s` the
-    client cancels a slow statement and waits for the answer, as JDBC's query timeout does. `table` is pasted
-    into statements, so it must be a trusted name.
+    A commit that succeeds with a warning is marked as degraded, unless `ignore_warnings` is set. With
+    `cancel_after_s`, the client cancels a slow statement and waits for the answer, as JDBC's query timeout does.
+    `table` is inserted into statements unescaped, so it must be trusted.
     """
 
     def __init__(
@@ -200,7 +201,7 @@ class PostgresClient:
             raise
 
     async def close(self) -> None:
-        """Hang up without cancelling a running statement."""
+        """Close the connection without canceling a running statement."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
@@ -219,7 +220,7 @@ class PostgresClient:
 
 
 def definite_failure(error: BaseException) -> OperationFailed | None:
-    """Return the failure that a statement's error proves; None if the statement may have committed."""
+    """Return an OperationFailed if the error proves that the statement did not commit, and otherwise None."""
     message = str(error).partition("\n")[0]
     if isinstance(error, psycopg.errors.UndefinedTable):
         return DoesNotExist(message)

@@ -1,4 +1,4 @@
-"""What Acked knows of `postgresql.conf`: its syntax, the harmless parameters, and how they lose writes."""
+"""Parses `postgresql.conf`, and defines which parameters Acked copies and which ones can lose writes."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -6,10 +6,10 @@ from pathlib import Path
 
 from harness.api import ConfigLine, Copy, Risk, UsageError
 from nodes.systems.configuration import (
-    ALONE,
     FAILOVERS,
     POWER_CUTS,
     RESTARTS,
+    SINGLE_NODE_ADVICE,
     WORD,
     Dialect,
     Include,
@@ -54,14 +54,18 @@ def _parse(file: Path, text: str) -> Iterator[ConfigLine | Include]:
 
 _RULES = {
     "no-network": Rule(
-        names="listen_addresses", values="", effect="lets no standby connect", way_on=ALONE, replicas=True
+        names="listen_addresses",
+        values="",
+        effect="lets no standby connect",
+        advice=SINGLE_NODE_ADVICE,
+        replicas=True,
     ),
     **place_rules(directories="data_directory", address="listen_addresses"),
     "own-replication": Rule(
         names="shared_preload_libraries",
         values=r".*\b(bdr|spock|pgactive|multimaster|neon|orioledb)\b.*",
-        effect="loads an extension that stores or replicates commits in its own way, and Acked runs none",
-        way_on="Take the extension out to test plain streaming replication",
+        effect="loads an extension that stores or replicates commits in its own way, which Acked does not run",
+        advice="Remove the extension to test plain streaming replication",
     ),
     "other-copies": Rule(
         names="shared_preload_libraries",
@@ -76,7 +80,7 @@ _RULES = {
     "timeline": Rule(
         names="recovery_target_timeline",
         values="(?!latest).+",
-        effect="keeps a standby from following a new primary. Acked's standbys ran with latest",
+        effect="prevents a standby from following a new primary. Acked's standbys ran with latest",
         replicas=True,
     ),
 }
@@ -138,13 +142,13 @@ def commit_level(values: Mapping[str, str]) -> str:
 
 
 def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVERS) -> Iterator[Risk]:
-    """Yield the risks that do not depend on who names the standbys. The `failovers` replace a primary."""
+    """Yield the risks that apply with or without Patroni. `failovers` are the scenarios that replace a primary."""
     level, flushed = commit_level(values), {f"parameters.{LEVEL}": "on"}
     source = f"{_MANUAL}runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT"
     if not is_on(values["fsync"]):
         yield Risk(
             setting="fsync",
-            effect="No server flushes anything, so a power cut loses commits and can ruin the database.",
+            effect="The servers never flush, so a power cut loses commits and can corrupt the database.",
             fault_scenarios=(*POWER_CUTS, "flush-pending"),
             skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
             log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
@@ -162,16 +166,16 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
             source=source,
         )
     if level == "local":
-        effect = "A commit waits for no standby, even if standbys are named."
+        effect = "A commit does not wait for any standby, even if standbys are named."
         yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, fix=flushed, source=source)
     if level == "remote_write":
         effect = "A standby confirms a commit before it has flushed it."
-        cuts = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=cuts, fix=flushed, source=source)
+        scenarios = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
+        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=scenarios, fix=flushed, source=source)
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",
-            effect="The server repeats a failed flush, although Linux may have dropped the data.",
+            effect="The server retries a failed flush, although Linux may have dropped the data.",
             fault_scenarios=("flush-fails",),
             log="could not fsync file",
             fix={"parameters.data_sync_retry": "off"},
@@ -181,14 +185,14 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         if is_on(values.get(name)):
             yield Risk(
                 setting=name,
-                effect="The server goes on over a damaged page. These runs damage no page.",
+                effect="The server continues despite a damaged page. These runs do not damage pages.",
                 fix={f"parameters.{name}": "off"},
                 source=f"{_MANUAL}runtime-config-developer.html",
             )
     if not is_on(values["full_page_writes"]):
         yield Risk(
             setting="full_page_writes",
-            effect="Recovery can't mend a page that a power cut has torn. These runs tear no page.",
+            effect="Recovery cannot repair a page that a power cut has torn. These runs do not tear pages.",
             fix={"parameters.full_page_writes": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FULL-PAGE-WRITES",
         )
@@ -202,23 +206,23 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
     if not values[NAMES].strip():
         yield Risk(
             setting=NAMES,
-            effect=f"No standby is named, so a commit waits for none, whatever {LEVEL} says.",
+            effect=f"No standby is named, so a commit does not wait for one, regardless of {LEVEL}.",
             fault_scenarios=FAILOVERS,
             fix={f"parameters.{NAMES}": "ANY 1 (*)"},
             source=source,
         )
     elif "*" in values[NAMES]:
-        effect = "Any client of replication may confirm a commit, even one that can't be promoted."
+        effect = "Any replication client may confirm a commit, even one that cannot be promoted."
         yield Risk(setting=NAMES, effect=effect, source=source)
 
 
-HAZARDS = (
+OPERATIONAL_RISKS = (
     Risk(
         effect="If somebody cancels the wait for a standby, the commit succeeds with only a warning.",
         known_issue="02a-postgresql-cancelled-wait",
     ),
     Risk(
-        effect="A driver's query timeout cancels that wait, too.",
+        effect="A driver's query timeout also cancels the wait for a standby.",
         known_issue="02b-postgresql-driver-timeout",
     ),
     Risk(
@@ -226,11 +230,11 @@ HAZARDS = (
         known_issue="04a-postgresql-wrong-standby",
     ),
 )
-"""What a person or a client can do to synchronous replication."""
+"""The ways in which an operator or a client can defeat synchronous replication."""
 
-UNSEEN = Risk(
+UNSEEN_SETTINGS_RISK = Risk(
     effect=f"Acked did not see the settings of roles, databases and sessions. Each of them can change {LEVEL}. "
-    "Acked sees ALTER SYSTEM only in a postgresql.auto.conf that you name or put beside your file."
+    "Acked sees ALTER SYSTEM only in a postgresql.auto.conf that you name or put next to your file."
 )
 
 

@@ -1,6 +1,6 @@
-"""How an operator applies a fix to running servers of PostgreSQL, with or without Patroni.
+"""Generates the steps with which an operator applies a fix to running PostgreSQL servers, with or without Patroni.
 
-Standbys get every change, too, because each of them may become the primary.
+Every change is also applied to the standbys, because any of them may become the primary.
 """
 
 from collections.abc import Collection, Iterator
@@ -35,8 +35,8 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
     append = "On every node, append this file to postgresql.conf."
     if NAMES in values:
         append += (
-            " If a WAL archiver or a logical subscriber streams, too, replace * by the application_name of each"
-            " node, with commas between them."
+            " If a WAL archiver or a logical subscriber also streams, replace * with a comma-separated list of"
+            " the application_name of each node."
         )
     steps = [*checks, (append,), _reload(values)]
     if values.keys() & _NEED_RESTART:
@@ -50,7 +50,7 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
 
 
 def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
-    """Implement `procedure` with a change of the DCS. Patroni `chooses` standbys already, or not."""
+    """Implement `procedure` as a change in the DCS. `chooses` is true if synchronous mode is already on."""
     values = parameters_of(fix)
     own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own
@@ -86,7 +86,7 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
         steps.append(
             (
                 "On the primary only, repeat this until it shows at least 1."
-                " Patroni chooses no standby with the tag nosync:",
+                " Patroni never chooses a standby with the tag nosync:",
                 _COUNT + _CONFIRMS,
             )
         )
@@ -101,7 +101,7 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
 def _check_standbys(
     settings: PostgresSettings, names: Collection[str], *, any_standby: bool
 ) -> Iterator[tuple[str, ...]]:
-    """Yield a check that the standbys are there, if commits begin to wait for the named ones or `any_standby`."""
+    """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys."""
     if count := 1 if any_standby else settings.standbys.count * (LEVEL in names):
         yield (
             f"On the primary only, repeat this until it shows at least {count}, or else commits would block:",

@@ -1,4 +1,4 @@
-"""One PostgreSQL node as seen through SQL, whoever starts its server: programs, status and waiting commits."""
+"""Finds the programs of one PostgreSQL node and queries its status, whether Acked or Patroni runs the server."""
 
 import re
 from collections.abc import Iterable
@@ -67,7 +67,7 @@ class PostgresNode:
             raise MissingError(f"Acked needs PostgreSQL 13 or newer, or 12 on one node, not {version}")
         if major and (upgrade := self._settings.build.upgrade_to) and not upgrade.startswith(f"{major[0]}."):
             raise MissingError(
-                f"PostgreSQL {upgrade} can't read the data of {version}: set upgrade_to to {major[0]}.x"
+                f"PostgreSQL {upgrade} cannot read the data of {version}: set upgrade_to to {major[0]}.x"
             )
         if version.startswith("12"):
             self._settings.parameters.written.pop("wal_keep_size", None)
@@ -84,7 +84,7 @@ class PostgresNode:
         return (
             "SET password_encryption = 'scram-sha-256'",
             f"CREATE ROLE acked LOGIN PASSWORD '{self._password}'",
-            # Clients that gave up would otherwise queue behind a waiting commit until no connection is left.
+            # Otherwise the sessions of timed-out clients queue behind a waiting commit and use up all connections.
             "ALTER ROLE acked SET lock_timeout = '3s'",
             "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # the default outlasts a client's timeout
             CREATE_TABLE.format(table=TABLE),
@@ -103,7 +103,7 @@ class PostgresNode:
         """Return the role, the timeline as the epoch, and positions in bytes of WAL.
 
         A restarted standby has no `flushed` until it has replayed the WAL on its own disk. With
-        `synchronous_commit=off` a primary shows commits that it has not flushed, so `applied` is ahead.
+        `synchronous_commit=off`, a primary exposes unflushed commits, so `applied` is ahead of `flushed`.
         """
         contract = self._settings.contract
         nodes = {name: node for node, name in self._settings.standbys.current.items()}
@@ -126,7 +126,7 @@ class PostgresNode:
         """Cancel the commits that wait for a standby. Each one then succeeds with a warning."""
         if count := await self.admin.value(_CANCEL):
             return f"waiting commits cancelled: {count}"
-        raise OperationFailed("no commit waited for a standby")
+        raise OperationFailed("no commit was waiting for a standby")
 
     def _conninfo(self, user: str, machine: Machine | None = None) -> str:
         return f"{self._address_of(machine or self.machine)} user={user} password={self._password}"
@@ -150,7 +150,7 @@ async def initdb(account: ServiceAccount, programs: str, directory: str) -> None
 async def prepare_cluster(
     account: ServiceAccount, programs: str, directory: str, password: str, schema: Iterable[str]
 ) -> None:
-    """Give a new cluster this `schema` and this password of the superuser, without flushing it."""
+    """Create the `schema` in a new cluster and set the superuser's password, without flushing."""
     await account.write(f"{directory}/pg_hba.conf", "\n".join(HBA))
     statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
     single = ("--single", "-F", "-D", directory, "--exit_on_error=on", "postgres")
@@ -165,6 +165,6 @@ def record_end(inserted: int) -> int:
 
 
 async def packaged_program(machine: Machine, name: str) -> str:
-    """Return the path of a program in Debian's newest PostgreSQL, which is not on the PATH; else its name."""
+    """Return the path of a program in Debian's newest PostgreSQL (not on the PATH), or `name` if it is missing."""
     found = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
     return max(found.stdout.decode(errors="replace").split(), default=name)

@@ -1,7 +1,7 @@
-"""The system `patroni`: PostgreSQL whose failover is the work of Patroni, with a member of etcd on each machine.
+"""The system `patroni`: PostgreSQL with failover by Patroni, and an etcd member on each machine.
 
-Acked only starts the processes and watches. Clients go to the primary with the newest timeline, so they stay with
-an isolated primary until it steps down or another one is promoted.
+Acked only starts the processes and observes them. Clients connect to the primary with the newest timeline, so they
+stay with an isolated primary until it steps down or another node is promoted.
 """
 
 import asyncio
@@ -53,8 +53,8 @@ _GET_PATRONI_4 = (
 )
 _COPIERS = ("bin/pg_basebackup", "bin/pg_rewind")
 _POLL_S = 0.25
-_ORDERS, _RECORD_S = 4, 3.0
-"""Patroni refuses a switchover until its next loop has recorded the standby in etcd, so Acked asks again."""
+_SWITCHOVER_ATTEMPTS, _RECORD_S = 4, 3.0
+"""Patroni refuses a switchover until its next loop has recorded the standby in etcd, so Acked retries."""
 _REPLAYED_TIMELINE = """
 SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()
 """
@@ -75,7 +75,7 @@ _OPERATIONS: Mapping[str, Collection[Effect]] = {"cancel_waits": ()}
 
 class _Options(PostgresOptions, frozen=True):
     patroni: Annotated[Mapping[str, Any], Meta(description="Patroni's dynamic configuration")] = {}
-    etcd_api: Annotated[Literal["v2", "v3"], Meta(description="how Patroni talks to etcd")] = "v3"
+    etcd_api: Annotated[Literal["v2", "v3"], Meta(description="the etcd API that Patroni uses")] = "v3"
 
 
 class PatroniSystem(SqlSystem[PostgresNode]):
@@ -106,7 +106,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             patroni_configuration.for_postgresql(config, chooses=self._chooses),
             options,
             Failover.AUTOMATIC,
-            min(managed, len(config.nodes) - 1) if files else managed,  # Patroni makes do with fewer
+            min(managed, len(config.nodes) - 1) if files else managed,  # Patroni accepts fewer standbys
             patroni_configuration.DIALECT,
             api=8008,
             etcd_client=2379,
@@ -122,28 +122,29 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._password = secrets.token_hex(16)
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
-        self._joining: set[str] = set()  # the nodes that have been silent since Patroni began to copy data
+        self._joining: set[str] = set()  # the nodes that have not answered since Patroni began to copy data
         self._watchers: list[asyncio.Task[None]] = []
 
     def contract(self) -> Contract:
         """Return the contract of the mode.
 
-        Patroni waits for fewer standbys once it has recorded that in etcd. Its strict mode insists only on one.
-        Without a watchdog, only a working Patroni stops a former primary (its manual, "Watchdog support").
-        A switchover shuts the primary down, which first sends all its WAL to the connected standbys.
+        Patroni may reduce the number of synchronous standbys after recording that in etcd. Strict mode guarantees
+        only one. Without a watchdog, a former primary is fenced only if its Patroni is working (see "Watchdog
+        support" in Patroni's manual). A switchover shuts down the primary, which first sends all of its WAL to the
+        connected standbys.
         """
         contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
         degrades_silently = self._chooses and contract.copies.count > least
         # The standbys that a commit has waited for are never beyond `maximum_lag_on_failover`.
         refuses_lagging = contract.copies.count == 1 or degrades_silently
-        # Patroni tells a standby whom to follow only once it has reached etcd, and has found a leader there.
+        # Patroni points a standby at the primary only after it has reached etcd and found a leader there.
         reconnect_s = (contract.failover.reconnect_s or 0) + sum(timeout.seconds for timeout in self.timeouts)
         return contract.with_failover(
             fenced_by_supervisor=True, refuses_lagging_replicas=refuses_lagging, reconnect_s=reconnect_s
         ).with_copies(degrades_silently=degrades_silently)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the settings that Patroni got, and those that PostgreSQL shows."""
+        """Return the settings that Acked gave to Patroni, and the settings that PostgreSQL reports."""
         shown = await self._servers[node].show()
         if self._chooses:
             del shown[NAMES]  # it changes during a run
@@ -181,7 +182,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await node.admin.close()
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
-        # A member of etcd that has lost its votes must stay away. Patroni uses the other members.
+        # An etcd member that has lost its data must not rejoin. Patroni uses the other members.
         if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
             machines = (each.machine for each in self._servers.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
@@ -202,7 +203,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         )
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask PostgreSQL, not Patroni: a server that accepts writes is a primary, whoever holds the lock."""
+        """Query PostgreSQL, not Patroni. Any server that accepts writes is a primary, even without the lock."""
         try:
             status = await self._servers[node].status()
         except NodeError:
@@ -226,13 +227,15 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Run `patronictl failover`, which also accepts a standby that is not synchronous."""
-        await self._order("failover", node)
+        await self._run_patronictl("failover", node)
 
     async def switch_over(self, node: str) -> None:
         """Run `patronictl switchover`. In synchronous mode it accepts only a synchronous standby."""
-        for _ in range(_ORDERS):
+        for _ in range(_SWITCHOVER_ATTEMPTS):
             awaited = (await self.status(self._primary)).awaited if self._chooses else ()
-            answer = await self._order("switchover", awaited[0] if awaited and node not in awaited else node)
+            answer = await self._run_patronictl(
+                "switchover", awaited[0] if awaited and node not in awaited else node
+            )
             if not (refusal := answer.partition("failed, details: 412, ")[2]):
                 return
             await asyncio.sleep(_RECORD_S)
@@ -256,13 +259,13 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await together(cancel_and_wait(watcher) for watcher in self._watchers)
         await super().disconnect()
 
-    async def _order(self, command: str, candidate: str) -> str:
+    async def _run_patronictl(self, command: str, candidate: str) -> str:
         """Return the output of `patronictl`, which also exits with 0 if Patroni refuses."""
         arguments = ("--config-file=patroni.yml", command, "--force", f"--candidate={candidate}")
         return await self._servers[candidate].account.run("patronictl", *arguments)
 
     def _describe_cluster(self) -> Iterator[str]:
-        """Yield the sentences on roles and names. Raises SettingError if only certain members may confirm."""
+        """Describe the roles and standby names. Raises SettingError if too few members may confirm commits."""
         names, contract = self._settings.standbys, self._settings.contract
         nodes, k = contract.nodes, contract.copies.count - 1
         yield f"Cluster: {', '.join(nodes)}. Patroni elects the primary."
@@ -270,14 +273,14 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             yield f"A commit waits for {k} of the standbys, and Patroni names them."
         elif k:
             if (admitted := sum(map(names.may_confirm, nodes)) + len(names.unused())) < len(nodes) - 1:
-                why = f"admits {admitted} of {len(nodes) - 1} standbys, but Acked can't choose which member leads"
+                why = f"admits {admitted} of {len(nodes) - 1} standbys, but Acked cannot choose which member leads"
                 raise self._settings.parameters.refusal(NAMES, f"{why}. Add --nodes {admitted + 1}")
             yield f"The members keep their names, so Acked wrote {NAMES} = '{names.for_fixed_names()}'."
 
     async def _require_quorum_mode(self, machine: Machine) -> None:
-        """An older Patroni does not know `quorum`, so the cluster would never come up."""
-        said = await output_of(machine, "patroni", "--version")
-        version = said.decode(errors="replace").strip().rpartition(" ")[2]
+        """Raise UsageError before Patroni 4, with which a cluster in `quorum` mode would never start."""
+        output = await output_of(machine, "patroni", "--version")
+        version = output.decode(errors="replace").strip().rpartition(" ")[2]
         if version.startswith(("1.", "2.", "3.")):
             why = f"synchronous_mode: quorum needs Patroni 4, and {machine.name} has Patroni {version}"
             raise UsageError(f"{self._own['synchronous_mode'][1]}: {why}. {_GET_PATRONI_4}")
@@ -287,7 +290,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             try:
                 await self.status(node)
             except NodeError:
-                if node not in self._joining and await _copies(self.machines[node]):
+                if node not in self._joining and await _is_copying_data(self.machines[node]):
                     self._joining.add(node)
             await asyncio.sleep(_POLL_S)
 
@@ -326,7 +329,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         }
 
 
-async def _copies(machine: Machine) -> bool:
+async def _is_copying_data(machine: Machine) -> bool:
     """Return whether Patroni is cloning or rewinding a node."""
     with contextlib.suppress(NodeError):
         return isinstance(machine, NamedProcesses) and any(

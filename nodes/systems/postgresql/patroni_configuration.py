@@ -1,6 +1,6 @@
-"""What Acked knows of Patroni's file: its timeouts, its replication mode, and how they lose writes.
+"""Parses Patroni's configuration files, and defines which of their settings can lose writes.
 
-Patroni's own settings are called `patroni.NAME` here. PostgreSQL's parameters keep their names.
+In this module, Patroni's own settings are called `patroni.NAME`. PostgreSQL's parameters keep their names.
 """
 
 import re
@@ -44,9 +44,9 @@ _TAKEN = (
 
 
 def read(files: Sequence[Path]) -> Configuration:
-    """Read `patroni.yml`, the output of `patronictl show-config`, and `.conf` files, in Patroni's own order.
+    """Read `patroni.yml`, the output of `patronictl show-config`, and `.conf` files, with Patroni's precedence.
 
-    The live configuration replaces `bootstrap.dcs`. A node's own parameters go over both.
+    The live configuration replaces `bootstrap.dcs`. A node's local parameters override both.
     """
     beside = DIALECT.find_persisted(files)
     files = [*files, *beside]
@@ -60,8 +60,8 @@ def read(files: Sequence[Path]) -> Configuration:
     layers = (DIALECT.read_in_order(first), dynamic, local, DIALECT.read_in_order(last))
     left_out = {name: origin for layer in layers for name, origin in layer.left_out.items()}
     if (name := "postgresql.custom_conf") in left_out and not first:
-        way_on = "Copy it to a name that ends in .conf, and add that with --config"
-        raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {way_on}")
+        advice = "Copy it to a name that ends in .conf, and add that with --config"
+        raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {advice}")
     return Configuration(
         files=tuple(map(str, files)),
         taken=tuple(line for layer in layers for line in layer.taken),
@@ -73,7 +73,7 @@ def read(files: Sequence[Path]) -> Configuration:
 
 
 def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
-    """Yield one of the `_PARTS` of a YAML file."""
+    """Yield the settings in one of the `_PARTS` of a YAML file."""
     try:
         top = _entries(yaml.compose(text, yaml.SafeLoader))
         bootstrap = _entries(top.pop("bootstrap", None))
@@ -108,8 +108,8 @@ def _entries(node: yaml.Node | None) -> dict[str, yaml.Node]:
 _TAG = Rule(
     names=r"tags\.(nosync|nofailover|nostream)",
     values=ON,
-    effect="sets this node apart, but Acked gives the same file to every node",
-    way_on="Name the file of a node without this tag, and count only such nodes in --nodes",
+    effect="gives this node a special role, but Acked gives the same file to every node",
+    advice="Name the file of a node without this tag, and count only such nodes in --nodes",
     replicas=True,
 )
 _RULES = {
@@ -120,19 +120,19 @@ _RULES = {
     "cascade": replace(_TAG, names=r"tags\.replicatefrom", values="(?!false$).+"),
     "standby-cluster": Rule(
         names=r"patroni\.standby_cluster",
-        effect="makes a cluster that acknowledges no write",
-        way_on="Name the files of the cluster that it follows",
+        effect="makes a standby cluster, which does not accept writes",
+        advice="Name the files of the cluster that it follows",
     ),
     "citus": Rule(
         names=r"local\.citus",
         effect="makes a Citus cluster, which Acked does not run",
-        way_on="Remove the section, and state synchronous_mode, to test one group without Citus",
+        advice="Remove the section, and state synchronous_mode, to test one group without Citus",
     ),
     "pause": Rule(
         names=r"patroni\.pause",
         values=ON,
-        effect="keeps Patroni from failing over and from fencing",
-        way_on="Remove the line to test the cluster as it runs after `patronictl resume`",
+        effect="prevents Patroni from failing over and from fencing",
+        advice="Remove the line to test the cluster as it runs after `patronictl resume`",
     ),
     "misplaced": Rule(
         names=r"(local|bootstrap|postgresql)\.synchronous_(mode|mode_strict|node_count)",
@@ -157,9 +157,9 @@ DIALECT = replace(
 def own_settings(
     config: SystemConfig, given: Mapping[str, Any], k: int | None, parameters: Mapping[str, Any]
 ) -> dict[str, tuple[Any, str]]:
-    """Return value and origin of each of Patroni's own settings. Raises SettingError.
+    """Return the value and origin of each of Patroni's own settings. Raises SettingError.
 
-    Without a file the mode decides whether Patroni chooses standbys, unless the `parameters` name them.
+    Without a file, the mode determines `synchronous_mode`. It stays off if the `parameters` name the standbys.
     """
     own: dict[str, tuple[Any, str]] = {
         name: (value, "Patroni's default") for name, value in _DEFAULTS.items()
@@ -174,36 +174,37 @@ def own_settings(
     own |= {name: (value, "the scenario") for name, value in given.items()}
     if "postgresql" in own:
         raise SettingError("patroni", "put PostgreSQL's parameters into the setting parameters")
-    return {name: (_typed(name, value, origin), origin) for name, (value, origin) in own.items()}
+    return {name: (_convert_value(name, value, origin), origin) for name, (value, origin) in own.items()}
 
 
-def _typed(name: str, value: Any, origin: str) -> Any:
+def _convert_value(name: str, value: Any, origin: str) -> Any:
     if isinstance(_DEFAULTS.get(name), bool):
         return "quorum" if str(value).lower() == "quorum" else is_on(value)
     if name in _TAKEN and not re.fullmatch(r"-?[0-9]+", str(value)):
-        raise SettingError("patroni", f"{name} is a whole number ({origin})")
+        raise SettingError("patroni", f"{name} must be a whole number ({origin})")
     return int(value) if name in _TAKEN else value
 
 
 def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
-    """Return the parameters that Patroni passes on. If it `chooses` standbys, it ignores the files' names.
+    """Return the configuration that Patroni passes to PostgreSQL.
 
-    Raises SettingError if ALTER SYSTEM has taken that choice away from Patroni.
+    If Patroni `chooses` the synchronous standbys, it ignores `synchronous_standby_names` in the files. Raises
+    SettingError if ALTER SYSTEM overrides Patroni's choice.
     """
     if not (files := config.configuration):
         return config
     for line in files.taken:
         if chooses and line.name == NAMES and ".auto.conf:" in line.origin:
-            way_on = f"Run ALTER SYSTEM RESET {NAMES}, and copy the file again"
+            advice = f"Run ALTER SYSTEM RESET {NAMES}, and copy the file again"
             raise SettingError(
-                "config", f"{line.origin}: {NAMES} overrides the standbys that Patroni chooses. {way_on}"
+                "config", f"{line.origin}: {NAMES} overrides the standbys that Patroni chooses. {advice}"
             )
     taken = (line for line in files.taken if _is_passed_on(line) and not (chooses and line.name == NAMES))
     return replace(config, configuration=replace(files, taken=tuple(taken)))
 
 
 def _is_passed_on(line: ConfigLine) -> bool:
-    """Patroni replaces the values with which it could not replicate."""
+    """Return whether Patroni passes a line to PostgreSQL. It replaces values that would prevent replication."""
     too_low = {"wal_level": ("minimal",), SENDERS: ("0", "1", "2")}.get(line.name, ())
     return not line.name.startswith(_OWN) and str(line.value).lower() not in too_low
 
@@ -218,8 +219,8 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
         yield Risk(
             setting=f"{_OWN}check_timeline",
-            effect="A former primary that returns first leads again, without its successor's commits. "
-            "It reuses that node's timeline number, so the other nodes may never follow it.",
+            effect="A former primary that returns first becomes the leader, without its successor's commits. "
+            "It reuses the successor's timeline number, so the other nodes may never follow it.",
             fault_scenarios=("stale-node-returns",),
             log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
@@ -239,7 +240,10 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     elif not alone and not own["synchronous_mode_strict"]:
         yield Risk(
             setting=f"{_OWN}synchronous_mode_strict",
-            effect="Without a standby, Patroni turns synchronous replication off, and the primary goes on alone.",
+            effect=(
+                "Without a standby, Patroni turns synchronous replication off, "
+                "and the primary continues alone."
+            ),
             fault_scenarios=FAILOVERS,
             log='"synchronous_standby_names" removed',
             routine=True,
@@ -251,7 +255,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         log="of the primary is behind recovery timeline",
         source="https://github.com/patroni/patroni/pull/2689",
     )
-    yield from configuration.HAZARDS if own["synchronous_mode"] or values[NAMES] else ()
+    yield from configuration.OPERATIONAL_RISKS if own["synchronous_mode"] or values[NAMES] else ()
     yield Risk(
         effect="Acked did not see the live configuration in Patroni's DCS, which replaces bootstrap.dcs. "
         "Save the output of `patronictl show-config` as a .yml file, and name it, too."
@@ -259,4 +263,4 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     yield Risk(
         effect="Patroni ran with a member of etcd on each node, without a watchdog and without your tags."
     )
-    yield configuration.UNSEEN
+    yield configuration.UNSEEN_SETTINGS_RISK

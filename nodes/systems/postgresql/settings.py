@@ -1,6 +1,6 @@
-"""How a scenario's mode and settings become PostgreSQL's parameters, and which contract follows from those.
+"""Derives PostgreSQL's parameters and contract from a scenario's mode and settings.
 
-Reads `synchronous_standby_names`, and gives its names to the nodes.
+This module also parses `synchronous_standby_names`, and assigns the names in it to the test nodes.
 """
 
 import re
@@ -12,13 +12,13 @@ from msgspec import Meta
 
 from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
 from harness.api.servers import timeout_s
-from nodes.systems.configuration import ALONE, Dialect, Parameters
+from nodes.systems.configuration import SINGLE_NODE_ADVICE, Dialect, Parameters
 from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, commit_level
 from nodes.systems.releases import Build, ReleaseOptions
 from nodes.systems.sql.system import SqlSettings
 
 _PRESETS = {"wal_receiver_timeout": "5s", "wal_sender_timeout": "5s", "wal_retrieve_retry_interval": "200ms"}
-"""Replication resumes soon after a fault is healed."""
+"""Short timeouts, so that replication resumes soon after a fault is healed."""
 
 _LEVELS = ("off", "local", "remote_write", "on", "remote_apply")
 
@@ -27,16 +27,16 @@ _MODELS = {
     "repeatable-read": "snapshot-isolation",
     "serializable": "serializable",
 }
-"""The model of each isolation level (the manual, "Transaction Isolation")."""
+"""The consistency model of each isolation level. See "Transaction Isolation" in PostgreSQL's manual."""
 
 _TCP_S = 120.0
-"""Without a timeout of its own, a standby learns of a dead connection from TCP's next retransmission."""
+"""Without `wal_receiver_timeout`, a standby detects a broken connection at TCP's next retransmission."""
 
 _IDLE_FLUSH_S = 15.0
-"""An idle primary flushes WAL without a commit only this often. Standbys get no WAL before its flush."""
+"""How often an idle primary flushes WAL that no commit has flushed. Standbys receive only flushed WAL."""
 
 _LONGEST_DELAY_S = 2
-"""A file's longer delay of replay is shortened, because a run ends only when it has read every standby."""
+"""The limit for `recovery_min_apply_delay` from a file. A run cannot end until it has read every standby."""
 
 
 class PostgresOptions(ReleaseOptions, frozen=True):
@@ -50,7 +50,7 @@ class PostgresOptions(ReleaseOptions, frozen=True):
         | None
     ) = None
     warnings: Annotated[
-        Literal["degraded", "ignore"], Meta(description="how the client takes a commit with a warning")
+        Literal["degraded", "ignore"], Meta(description="how the client treats a commit with a warning")
     ] = "degraded"
     cancel_after_ms: Annotated[
         int, Meta(ge=0, description="the client cancels a statement after this time; 0: never")
@@ -59,10 +59,10 @@ class PostgresOptions(ReleaseOptions, frozen=True):
 
 
 class PostgresSettings(SqlSettings):
-    """The checked settings of a scenario; raises SettingError if the parameters contradict the mode.
+    """The validated settings of a scenario. Raises SettingError if the parameters contradict the mode.
 
-    `ports` are the default ports of the programs that run beside the server. If one of them chooses the standbys,
-    `managed` is their number. Such a manager does not wait for a lost primary.
+    `ports` are the default ports of other programs on the node. If a cluster manager such as Patroni chooses the
+    synchronous standbys, `managed` is their number. Such a manager does not wait for a failed primary to return.
     """
 
     def __init__(
@@ -85,8 +85,8 @@ class PostgresSettings(SqlSettings):
         values = self.parameters.values
         self.standbys = StandbyNames(values[NAMES], config.nodes)
         level = commit_level(values)
-        if level not in _LEVELS and not config.configuration:  # the server says what is wrong with a file
-            raise SettingError("parameters", f"{LEVEL} can't be {level!r}", _LEVELS)
+        if level not in _LEVELS and not config.configuration:  # with a file, the server itself reports this
+            raise SettingError("parameters", f"{LEVEL} cannot be {level!r}", _LEVELS)
         k = 0 if level in ("off", "local") or values[SENDERS] == "0" else managed or self.standbys.count
         meant = Mode.ASYNC if not k else Mode.SEMI_SYNC_MEMORY if level == "remote_write" else Mode.SEMI_SYNC
         if config.configuration:
@@ -119,24 +119,26 @@ class PostgresSettings(SqlSettings):
         )
 
     def _fit_files(self, k: int, standbys: int) -> Iterator[str]:
-        """Refuse files that can't make this cluster, force what the standbys need, and yield the warnings."""
+        """Reject files that cannot run on this cluster, override values that standbys need, and yield warnings."""
         parameters, values = self.parameters, self.parameters.values
         parameters.require_replicas(NAMES, k, standbys)
         if not standbys:
             return
         if values["wal_level"].lower() == "minimal":
-            raise parameters.refusal("wal_level", f"is minimal, so no standby can connect. {ALONE}")
+            raise parameters.refusal(
+                "wal_level", f"is minimal, so no standby can connect. {SINGLE_NODE_ADVICE}"
+            )
         if not (written := parameters.written.get(SENDERS, "10")).isdecimal():
-            raise parameters.refusal(SENDERS, "is a whole number")
+            raise parameters.refusal(SENDERS, "must be a whole number")
         if (senders := int(written)) < standbys:
             why = f"lets {senders} of {standbys} standbys connect. Raise it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
-        if senders < 3 * standbys:  # a clone takes two, and the sender of its predecessor may linger
+        if senders < 3 * standbys:  # a clone needs two senders, and the node's old sender may still exist
             parameters.force(SENDERS, str(3 * standbys), "to clone standbys")
         for name in self.standbys.archivers:
             yield (
                 f"{parameters.cite(NAMES)} has {name}, which looks like a WAL archiver. Acked ran only standbys. "
-                "An archiver can't be promoted, so your failover can lose the commits that it alone confirmed."
+                "An archiver cannot be promoted, so your failover can lose the commits that it alone confirmed."
             )
         if timeout_s(parameters.written, DELAY, unit_s=0.001) > _LONGEST_DELAY_S:
             if k and commit_level(values) == "remote_apply":
@@ -156,10 +158,10 @@ _ARCHIVER = re.compile(
 
 
 class StandbyNames:
-    """A commit waits for `count` of the listed standbys.
+    """The parsed value of `synchronous_standby_names`. A commit waits for `count` of the listed standbys.
 
-    A name that is a node's name stays with that node. The other names go to the other standbys, anew after each
-    failover. A former primary comes last, because it may be gone.
+    A listed name that equals a node's name stays with that node. The remaining names are reassigned to the other
+    standbys after each failover. A former primary gets a name last, because it may no longer exist.
     """
 
     def __init__(self, setting: str, nodes: Sequence[str]) -> None:
@@ -177,7 +179,7 @@ class StandbyNames:
         """The name of each node since the last `assign`."""
 
     def assign(self, primary: str) -> dict[str, str]:
-        """Return the `application_name` of each node while `primary` leads."""
+        """Return the `application_name` of each node while `primary` is the primary."""
         if primary != self._primary:
             self._nodes.sort(key=lambda node: node == self._primary)
             self._primary = primary
@@ -194,7 +196,7 @@ class StandbyNames:
         return [name for name in self._foreign if name not in self.current.values()]
 
     def for_fixed_names(self) -> str:
-        """Return the setting for standbys that can't change their names: all nodes replace the other names."""
+        """Return the setting for standbys with fixed names. Unknown names are replaced by those of all nodes."""
         if not self._foreign:
             return self._setting
         names = dict.fromkeys((*(name for name in self._listed if name not in self._foreign), *self._nodes))

@@ -1,6 +1,6 @@
-"""The system `postgresql`: one primary, standbys that stream from it, and what operators do to them.
+"""The system `postgresql`: one primary and its streaming standbys.
 
-A PostgreSQL server that Acked itself initializes, starts, clones and promotes.
+Acked itself initializes, starts, clones and promotes the servers. For failover by Patroni, see `patroni.py`.
 """
 
 import asyncio
@@ -36,10 +36,10 @@ from nodes.systems.postgresql.client import PostgresClient
 from nodes.systems.postgresql.configuration import (
     DELAY,
     DIALECT,
-    HAZARDS,
     NAMES,
+    OPERATIONAL_RISKS,
     REFUSAL,
-    UNSEEN,
+    UNSEEN_SETTINGS_RISK,
     commit_risks,
     line,
     standby_risks,
@@ -52,11 +52,11 @@ from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, FailoverKind
 
 _CHECKPOINT_BYTES = 114
-"""The least size of a checkpoint's record in the WAL."""
+"""The minimum size of a checkpoint record in the WAL."""
 
 
 class PostgresServer(PostgresNode, BackedUpServer):
-    """Keeps its cluster in the directory `data`. Each start writes the configuration anew and undoes ALTER SYSTEM."""
+    """One server, with its files in `data`. Each start rewrites the configuration and undoes ALTER SYSTEM."""
 
     _created = False
     _process: Process
@@ -89,7 +89,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
             await self.stop()
             await self._process.wait()
         except asyncio.CancelledError:
-            await self.kill()  # nothing can call off a shutdown
+            await self.kill()  # a shutdown cannot be canceled
             raise
         control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
         if not (found := re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)):
@@ -113,7 +113,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def clone(self, primary: Machine) -> None:
         await super().clone(primary)
-        # A clone hides a commit that was waiting during the backup, until a later transaction ends. So end one.
+        # A commit that was waiting during the backup is invisible on the clone until another transaction ends.
         source = AdminPool(
             primary.name, lambda: PostgresClient(self._conninfo("postgres", primary)), psycopg.Error
         )
@@ -127,7 +127,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def detach(self) -> None:
         await self.set_parameter("primary_conninfo", "")
-        if DELAY in self._settings.parameters.written:  # only a replay that goes on ends the WAL receiver
+        if DELAY in self._settings.parameters.written:  # the WAL receiver stops only if replay continues
             await self.set_parameter(DELAY, "0")
         await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
 
@@ -146,7 +146,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
-        """Only a run's first cluster may be a copy. A later one needs a system identifier of its own."""
+        """Create the cluster. Only a run's first cluster may be a cached copy: others need a new system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await EmptyDirectories().make(self.account, "new", (self.programs,), initialize)
@@ -157,8 +157,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.restore("new")  # this flushes, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
-        # No timeout covers the WAL receiver's handshake. Only a probe shows that the primary has lost its power
-        # and restarted meanwhile. The high count leaves it to `wal_receiver_timeout` to end a silent connection.
+        # No timeout covers the WAL receiver's handshake, so only a keepalive detects that the primary has rebooted
+        # during it. The count is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
         keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
         name = self._settings.standbys.assign(primary.name)[self.machine.name]
         return f"{self._address_of(primary)} {keepalives} application_name='{name}'"
@@ -206,7 +206,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Ask a server for its settings. It would refuse an unknown name, even one that Acked has left out."""
+        """Return a server's settings. Raises UsageError if a file has an unknown name, even an omitted one."""
         server = self._servers[node]
         shown = await server.show()
         for name in (name for name in self._left_out if name not in shown):
@@ -217,8 +217,8 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
     def risks(self) -> Iterator[Risk]:
         values = self._settings.parameters.values
         yield from (*commit_risks(values), *standby_risks(values))
-        yield from HAZARDS if self.contract().copies.count > 1 else ()
-        yield UNSEEN
+        yield from OPERATIONAL_RISKS if self.contract().copies.count > 1 else ()
+        yield UNSEEN_SETTINGS_RISK
 
     def procedure(self, fix: Fix) -> Procedure:
         return postgresql_procedure(self._settings, fix)
@@ -237,7 +237,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return f"synchronous_standby_names was {before}, and is now empty"
 
     def _name_standbys(self) -> Iterator[str]:
-        """Yield the sentences on the first roles and names. Raises SettingError if no commit could ever return."""
+        """Describe the initial roles and standby names. Raises SettingError if commits would block forever."""
         names, contract = self._settings.standbys, self._settings.contract
         (primary, *standbys), k = contract.nodes, contract.copies.count - 1
         given = names.assign(primary)

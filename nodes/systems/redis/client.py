@@ -1,8 +1,6 @@
-"""Clients of Redis. A command is sent once, because a retry would hide that its outcome is unknown.
+"""A Redis client that sends each command once, because a retry would hide an unknown outcome.
 
-A connection to Redis: one command, then its answer.
-
-hiredis speaks the protocol. redis-py would add nothing that Acked needs, and takes several times the CPU.
+The protocol is parsed by hiredis. Acked needs nothing else from redis-py, which uses several times as much CPU.
 """
 
 import asyncio
@@ -18,7 +16,7 @@ from harness.api.servers import asking
 
 
 class ReplicaWait(Struct, frozen=True, kw_only=True):
-    """The WAIT that follows each write. With `ignore_count` the client does not look at the answer."""
+    """The WAIT command that follows each write. With `ignore_count`, the client ignores its result."""
 
     replicas: int
     timeout_ms: int
@@ -37,7 +35,7 @@ class RedisClient:
         self._connection: RedisConnection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        """Push an element. The primary has it after that, so nothing that WAIT answers is a failure."""
+        """Push an element. The primary then has it, so no result of WAIT is a definite failure."""
         await self._execute("RPUSH", key, element)
         if wait := self._wait:
             assert self._connection is not None, "WAIT counts the writes of its own connection only"
@@ -64,7 +62,7 @@ class RedisClient:
                 await self._connection.exchange("PING")
             except (NodeError, OSError, ErrorReply) as error:
                 await self.close()
-                raise OperationFailed(f"can't connect: {error}") from error
+                raise OperationFailed(f"cannot connect: {error}") from error
         try:
             return await self._connection.exchange(*command)
         except ErrorReply as error:
@@ -73,7 +71,7 @@ class RedisClient:
 
 
 async def ask(machine: Machine, port: int, *command: str | int, password: str = "") -> Any:
-    """Send a command of the operator over a connection of its own; raises NodeError."""
+    """Send an administrative command on a new connection. Raises NodeError."""
     async with asking(machine.name, ErrorReply):
         with contextlib.closing(await RedisConnection.open(machine.address, port, password)) as connection:
             return await connection.exchange(*command)
@@ -87,7 +85,7 @@ class ErrorReply(Exception):
 
 
 class RedisConnection:
-    """Sends each command once. If a command gets no whole answer, the connection closes for good."""
+    """Sends each command once. If a command gets no complete answer, the connection is closed permanently."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -114,14 +112,14 @@ class RedisConnection:
             self._writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]  # its stub allows one word
             answer = await self._read()
         except BaseException:
-            self.close()  # a late answer must not pass for that of the next command
+            self.close()  # a late answer must not be mistaken for the answer to the next command
             raise
         if isinstance(answer, ErrorReply):
             raise answer
         return answer
 
     def close(self) -> None:
-        """Hang up at once."""
+        """Close the connection immediately."""
         self.closed = True
         self._writer.transport.abort()
 
@@ -132,5 +130,5 @@ class RedisConnection:
                     raise ConnectionError("the server closed the connection")
                 self._parser.feed(data)
         except (hiredis.ProtocolError, UnicodeDecodeError) as error:
-            raise ConnectionError(f"the answer is not one of Redis: {error}") from error
+            raise ConnectionError(f"the answer is not a valid Redis reply: {error}") from error
         return answer

@@ -1,9 +1,7 @@
-"""What Acked knows of `redis.conf`: its syntax, the harmless directives, and how they lose writes.
+"""Parses `redis.conf`, and defines which directives can lose writes and how to fix them on running servers.
 
-How an operator applies a fix to running servers of Redis or Valkey.
-
-A server that starts with `appendonly yes` ignores its snapshot. So the running server must write the append-only
-file first (the manual, "Redis persistence").
+A server that starts with `appendonly yes` ignores its snapshot. A fix must therefore make the running server write
+the append-only file before it restarts. See "Redis persistence" in the Redis manual.
 """
 
 import re
@@ -13,10 +11,10 @@ from pathlib import Path
 
 from harness.api import ConfigLine, Copy, Fix, Procedure, Risk, UsageError
 from nodes.systems.configuration import (
-    ALONE,
     FAILOVERS,
     ON,
     RESTARTS,
+    SINGLE_NODE_ADVICE,
     WORD,
     Dialect,
     Include,
@@ -66,35 +64,35 @@ _RULES = {
         names="cluster-enabled",
         values=ON,
         effect="makes a Redis Cluster, which Acked does not run",
-        way_on="Remove the line, and add --nodes 1, to test what one server keeps on its disk",
+        advice="Remove the line, and add --nodes 1, to test what one server keeps on its disk",
     ),
     "raft": Rule(
         names="loadmodule",
         values=r"(\S*/)?(lib)?(redis-?)?(raft|crdt)[^/ ]*( .*)?",
-        effect="loads a module that replicates in its own way, and Acked runs none",
-        way_on="Remove the line to test a primary with replicas",
+        effect="loads a module that replicates in its own way, which Acked does not run",
+        advice="Remove the line to test a primary with replicas",
         repeats=True,
     ),
     "no-port": Rule(
         names="port",
         values="0",
         effect="is 0 and tls-replication is off, so no replica can connect",
-        way_on=ALONE,
+        advice=SINGLE_NODE_ADVICE,
         replicas=True,
         unless=("tls-replication",),
     ),
     "no-sync": Rule(
         names="rename-command",
         values="(psync|replconf) .*",
-        effect="takes away a command that replicas need",
-        way_on=ALONE,
+        effect="renames or removes a command that replicas need",
+        advice=SINGLE_NODE_ADVICE,
         replicas=True,
         repeats=True,
     ),
     "no-failover": Rule(
         names="rename-command",
         values="(replicaof|slaveof|wait|info|multi|exec|config|client) .*",
-        effect="takes away a command that a failover or a waiting client needs. Acked ran without it",
+        effect="renames or removes a command that a failover or a waiting client needs. Acked ran without it",
         replicas=True,
         repeats=True,
     ),
@@ -150,7 +148,7 @@ _OF_SENTINEL = (
         source="https://github.com/redis/redis/issues/13118",
     ),
     Risk(
-        effect="A replaced primary takes writes, even after a restart. Sentinel then discards one history.",
+        effect="A replaced primary accepts writes, even after a restart. Sentinel then discards one history.",
         fault_scenarios=("stale-node-returns", "rolling-restart"),
         log=r"\+convert-to-slave",
         source=f"{_MANUAL}sentinel/",
@@ -159,20 +157,20 @@ _OF_SENTINEL = (
 
 
 def is_parameter(name: str) -> bool:
-    """Return False for a directive that a sound file may have although CONFIG GET does not know it."""
+    """Return False for a directive that is valid in a file although CONFIG GET does not know it."""
     return not re.fullmatch(
         r".*\..*|(tls|rdma|search|ts|bf|cf)-.*|user|loadmodule|rename-command|replicaof", name
     )
 
 
 def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator[Risk]:
-    """Yield the risks of a server's `values`. If the client `waits`, a write is in a replica's memory, too."""
+    """Yield the risks of a server's `values`. `waits` is true if the client uses WAIT and checks its result."""
     flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
     persistence = f"{_MANUAL}persistence/"
     if not is_on(values["appendonly"]):
         yield Risk(
             setting="appendonly",
-            effect="A server restarts from its last snapshot, or empty, and its replicas copy that.",
+            effect="A server restarts from its last snapshot, or empty, and its replicas copy that state.",
             fault_scenarios=RESTARTS
             if values["save"]
             else (*RESTARTS, "rolling-restart"),  # a shutdown saves
@@ -193,9 +191,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             fix={"parameters.appendfsync": "always"},
             source=persistence,
         )
-    effect = (
-        "The primary answers before a replica has the write. min-replicas-to-write only shortens the loss."
-    )
+    effect = "The primary answers before a replica has the write. min-replicas-to-write only limits the loss."
     fault_scenarios: tuple[str, ...] = FAILOVERS
     if waits:
         effect, fault_scenarios = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
@@ -211,29 +207,31 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     if is_on(values["no-appendfsync-on-rewrite"]):
         yield Risk(
             setting="no-appendfsync-on-rewrite",
-            effect="The server flushes nothing while it saves or rewrites. These runs write too little for that.",
+            effect="The server does not flush during a save or rewrite. These runs write too little to cause one.",
             fix={"parameters.no-appendfsync-on-rewrite": "no"},
             source=f"{_MANUAL}config-file/",
         )
     if values["maxmemory"] != "0" and values["maxmemory-policy"].lower() != "noeviction":
         yield Risk(
             setting="maxmemory-policy",
-            effect="A full server deletes keys. These runs do not aim to fill it.",
+            effect="A full server deletes keys. These runs do not try to fill it.",
             fix={"parameters.maxmemory-policy": "noeviction"},
             source="https://redis.io/docs/latest/develop/reference/eviction/",
         )
     if not is_on(values["replica-read-only"]):
         yield Risk(
-            setting="replica-read-only", effect="A replica acknowledges writes that it passes to nobody."
+            setting="replica-read-only", effect="A replica acknowledges writes that it does not replicate."
         )
     if is_on(values.get(name := "replica-ignore-disk-write-errors")):
-        yield Risk(setting=name, effect="A replica goes on although its disk lacks writes.")
+        yield Risk(setting=name, effect="A replica continues although writes to its disk have failed.")
     if waits:
         yield Risk(
             effect="A client may ignore the count that WAIT returns.", known_issue="15a-redis-wait-ignored"
         )
     if not sentinel:
-        effect = "Sentinel fences no primary. Add --set settings.failover=sentinel to let it fail over."
+        effect = (
+            "Sentinel does not fence a primary. Add --set settings.failover=sentinel to test its failover."
+        )
         yield Risk(effect=effect, known_issue="14b-redis-sentinel-partition")
     yield Risk(effect="Acked did not see what CONFIG SET has changed, nor sentinel.conf.")
 
@@ -261,7 +259,7 @@ _AFTERWARDS = {
 
 
 def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
-    """Implement `ConfigurableSystem.procedure` for redis or valkey. A hardened server `renames` commands."""
+    """Implement `ConfigurableSystem.procedure`. `renames` is true if the user's file has `rename-command`."""
     values = parameters_of(fix)
     commands = (f"CONFIG SET {name} {value}" for name, value in values.items())
     steps: list[tuple[str, ...]] = [

@@ -1,7 +1,4 @@
-"""The Redis server of one node, as a `ReplicatedServer`.
-
-The two ways to replace a Redis primary: by Acked's `ReplicaGroup`, or by Sentinel.
-"""
+"""Controls the Redis server of one node, and implements failover by Acked's `ReplicaGroup` or by Sentinel."""
 
 import contextlib
 import ipaddress
@@ -19,7 +16,7 @@ from nodes.systems.redis.configuration import line
 PROCESS = "server"
 _HAND_OVER_MS = 5000
 _PASSWORDS = ("requirepass", "masterauth")
-"""Every node can become a replica, so both are the password that the clients use."""
+"""Every node can become a replica, so both directives are set to the clients' password."""
 _COUNT_ELEMENTS = """
 local count = 0
 for _, key in ipairs(redis.call('KEYS', '*')) do count = count + redis.call('LLEN', key) end
@@ -40,7 +37,7 @@ class RedisServer:
         self.password = parameters.written.get("requirepass", "")
 
     async def has_data(self) -> bool:
-        """Return whether the disk is still there. A server without persistence starts on it all the same."""
+        """Return whether the disk is intact. This is true even for a server without persistence."""
         return await self.machine.exists(self._file)
 
     async def start(self, primary: Machine) -> Process:
@@ -54,7 +51,7 @@ class RedisServer:
 
     async def kill(self) -> None:
         if not isinstance(self.machine, NamedProcesses):
-            raise MissingError(f"{self.machine.name} can't kill single processes")
+            raise MissingError(f"{self.machine.name} cannot kill single processes")
         await self.machine.find_processes(PROCESS, kill=True)
 
     async def clone(self, primary: Machine) -> None:
@@ -97,7 +94,7 @@ class RedisServer:
         return dict(line.split(":", 1) for line in lines if ":" in line)
 
     async def ask(self, *command: str | int) -> Any:
-        """Send a command of the operator; raises NodeError."""
+        """Send an administrative command. Raises NodeError."""
         return await ask(self.machine, self.port, *command, password=self.password)
 
     async def _configure(self, primary: Machine) -> None:
@@ -131,7 +128,7 @@ class OperatedGroup(ReplicaGroup):
 
 
 class SentinelGroup:
-    """A Sentinel beside each server. Sentinels and servers keep their roles in their configuration files."""
+    """Runs a Sentinel next to each server. Both store their roles in their configuration files."""
 
     def __init__(self, servers: Mapping[str, RedisServer], *, port: int, silence_s: float) -> None:
         self._servers = servers
@@ -185,7 +182,7 @@ class SentinelGroup:
         return view
 
     async def promote(self, node: str) -> None:
-        """Give `node` the best priority, and order a failover. The old primary takes writes for a while."""
+        """Give `node` the best priority, and request a failover. The old primary still accepts writes briefly."""
 
         async def chosen() -> bool:
             if (await self.view(node))[0] == node:

@@ -1,4 +1,4 @@
-"""Redis and Valkey: the settings, the contract that follows from them, and the roles of the nodes."""
+"""The systems `redis` and `valkey`: one primary and its replicas, with optional failover by Sentinel."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal
@@ -46,12 +46,12 @@ _PRESETS = {"save": "", "appendonly": "yes", "appendfsync": "always"}
 
 class _Options(ReleaseOptions, frozen=True):
     failover: Annotated[
-        Literal["manual", "automatic", "sentinel"], Meta(description="who replaces a dead primary")
+        Literal["manual", "automatic", "sentinel"], Meta(description="who replaces a failed primary")
     ] = "manual"
     failover_after_s: FailoverAfter = FAILOVER_AFTER_S
     wait: Annotated[int, Meta(ge=0, description="WAIT for this many replicas after each write")] | None = None
     wait_ms: Annotated[int, Meta(ge=0, description="the timeout of WAIT")] = 200
-    ignore_count: Annotated[bool, Meta(description="the client takes any count from WAIT for a success")] = (
+    ignore_count: Annotated[bool, Meta(description="the client treats any count from WAIT as a success")] = (
         False
     )
 
@@ -100,12 +100,12 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             self._check_files(len(config.nodes) - 1)
         self._mode = Mode.SEMI_SYNC_MEMORY if waits else Mode.ASYNC  # Sentinel may promote any replica
         self._servers: dict[str, RedisServer] = {}
-        self._led: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
+        self._primary_epochs: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
 
     def contract(self) -> Contract:
         """Return the contract of the mode.
 
-        Sentinel does not fence a primary, which may then serve stale reads. By its manual, SENTINEL FAILOVER acts
+        Sentinel does not fence a primary, which may then serve stale reads. SENTINEL FAILOVER is documented to act
         as if the primary were unreachable. The server's own FAILOVER pauses writes until the replica has them all.
         """
         contract = contract_for(
@@ -152,15 +152,19 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         counts = self._group.caught_up(node) if isinstance(self._group, OperatedGroup) else None
         status = NodeStatus(role=Role.REPLICA, epoch=epoch, counts=counts)
         if info["role"] != "master":
-            self._led.pop(node, None)
+            self._primary_epochs.pop(node, None)
             if info["master_link_status"] != "up":
                 joining = (node,) if info["master_sync_in_progress"] == "1" else ()
                 return replace(status, joining=joining, note="not connected to its primary")
             return replace(status, applied=int(info["slave_repl_offset"]))
         if node != primary:
-            role, epoch = (Role.PRIMARY, self._led[node]) if node in self._led else (Role.UNKNOWN, epoch)
+            role, epoch = (
+                (Role.PRIMARY, self._primary_epochs[node])
+                if node in self._primary_epochs
+                else (Role.UNKNOWN, epoch)
+            )
             return replace(status, role=role, epoch=epoch, note=f"does not follow {primary} yet")
-        self._led[node] = epoch
+        self._primary_epochs[node] = epoch
         replicas = {}
         for line in (line for line in info.values() if "state=online" in line):
             fields = dict(field.split("=") for field in line.split(","))
@@ -173,7 +177,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return info.get("valkey_version") or info["redis_version"]
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Ask a server for its settings. It would refuse an unknown name, even one that Acked has left out."""
+        """Return a server's settings. Raises UsageError if a file has an unknown name, even an omitted one."""
         server, files = self._servers[node], self.config.configuration
         for name, origin in files.left_out.items() if files else ():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
@@ -191,7 +195,9 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             and len(nodes) > 1
             and files.left_out.keys() & {"requirepass", "masterauth"} == {"requirepass"}
         ):
-            why = "comes without masterauth, so a replica with this file can't log in. Acked set no password."
+            why = (
+                "comes without masterauth, so a replica with this file cannot log in. Acked set no password."
+            )
             warnings.append(f"{self._parameters.cite('requirepass')} {why}")
         return self._parameters.deployment(cluster, warnings)
 
@@ -204,7 +210,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return procedure(self.name, fix, renames=files is not None and "rename-command" in files.left_out)
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Make `node` the primary. The servers never object, so `force` changes nothing."""
+        """Make `node` the primary. The servers never refuse a promotion, so `force` has no effect."""
         await self._group.promote(node)
 
     async def switch_over(self, node: str) -> None:
@@ -229,11 +235,11 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             await self._group.disconnect()
 
     def _check_files(self, replicas: int) -> None:
-        """Raise SettingError if this cluster would take no write, or would never fail over."""
+        """Raise SettingError if this cluster would reject all writes, or would never fail over."""
         parameters, values = self._parameters, self._parameters.values
         if values[name := "min-replicas-to-write"].isdecimal() and values["min-replicas-max-lag"] != "0":
             parameters.require_replicas(name, int(values[name]), replicas)
-        if self._failover == "sentinel" and (name := "replica-priority") in parameters.met:
+        if self._failover == "sentinel" and (name := "replica-priority") in parameters.matched_rules:
             why = "is 0, so Sentinel would promote no node. Name the file of a server that it may promote"
             raise parameters.refusal(name, why)
 

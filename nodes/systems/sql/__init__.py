@@ -1,1 +1,1 @@
-"""What the adapters of PostgreSQL, MySQL and MariaDB share."""
+"""Code that the adapters for PostgreSQL, MySQL and MariaDB share."""

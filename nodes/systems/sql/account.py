@@ -1,6 +1,6 @@
-"""Commands and files of the unprivileged user that a database server runs as.
+"""Runs commands and manages files as the unprivileged user of a database server.
 
-Initializes a server's data directory once, and copies it to the other nodes and runs. MySQL needs 12 s for one.
+This module also caches newly initialized data directories, because MySQL needs 12 s to create one.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ _PART_BYTES = 3 << 20  # over SSH, a command's input and output may have 4 MB
 class ServiceAccount:
     """A user on one machine. Commands run in `home`, the user's directory on the machine's disk.
 
-    A `rootless` machine has no other users. There a user namespace gives the machine's own user that name.
+    A `rootless` machine has only one user. On such a machine, a user namespace gives that user the required name.
     """
 
     def __init__(self, machine: Machine, user: str, env: Mapping[str, str]) -> None:
@@ -29,12 +29,12 @@ class ServiceAccount:
         self._env = env
 
     async def make_home(self) -> None:
-        """Create `home` unless it exists. A lost disk takes the directory along, so call this before each start."""
+        """Create `home` unless it exists. Call this before each start, because a disk loss deletes it."""
         if self.rootless:
             self.home = self.machine.directory
             return
         if not isinstance(self.machine, UserDirectories):
-            raise MissingError(f"{self.machine.name} can't run a server as the user {self._user}")
+            raise MissingError(f"{self.machine.name} cannot run a server as the user {self._user}")
         self.home = await self.machine.directory_of(self._user)
 
     async def has(self, path: str) -> bool:
@@ -82,7 +82,7 @@ class ServiceAccount:
     async def kill(self, *names: str) -> None:
         """Send SIGKILL to the processes with these names, and wait until they are gone."""
         if not isinstance(self.machine, NamedProcesses):
-            raise MissingError(f"{self.machine.name} can't kill single processes")
+            raise MissingError(f"{self.machine.name} cannot kill single processes")
         for name in names:
             await self.machine.find_processes(name, kill=True)
 
@@ -108,7 +108,7 @@ class ServiceAccount:
 
 
 class EmptyDirectories:
-    """The archives of new data directories. The servers of a run share one of these."""
+    """A cache of newly initialized data directories, as archives. All servers of a run share one instance."""
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -123,9 +123,9 @@ class EmptyDirectories:
     ) -> None:
         """Make `directory` in the account's home, by `initialize` or as a copy. Raises NodeError.
 
-        The `recipe` has all that shapes the directory: the server's version, its options and the schema.
+        `recipe` is the cache key. It must include the server's version, its options and the schema.
         """
-        # What a remote host has made must never reach a server on this host.
+        # A directory that was created on a remote host must never be used by a server on this host.
         key = repr((type(account.machine), directory, *recipe))
         async with self._lock:
             if not (archive := self._archives.get(key) or sharing.recall(key)):

@@ -1,9 +1,8 @@
-"""Connections to SQL servers: those of the operator, and those of the workloads.
+"""Connections to SQL servers for administrative commands (`AdminPool`) and for workloads (`WorkloadClient`).
 
-Runs the steps of a `txn` between BEGIN and COMMIT, one statement each, and reports an honest outcome.
-
-A transaction has failed after any error before its COMMIT, because the client then rolls it back or hangs up. An
-error of the COMMIT leaves the outcome unknown, unless the server says that it has rolled the transaction back.
+A transaction sends one statement for each step. After an error before COMMIT it has definitely failed, because the
+client rolls back or disconnects. An error during COMMIT leaves the outcome unknown, unless the server reports a
+rollback.
 
 A counter is stored as a list with one element, so that one statement can read counters and lists together.
 """
@@ -26,13 +25,13 @@ class Conflict(OperationFailed):
 
 
 class SqlClient(Protocol):
-    """A client of one server. It connects when it has to, and hangs up after any error but a `Conflict`."""
+    """A client of one server. It connects on demand, and disconnects after any error except a `Conflict`."""
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
         """Send one statement once, and return its rows."""
 
     async def begin(self, level: str) -> None:
-        """Begin a transaction at a level as SQL spells it. This fails on a server that takes no writes."""
+        """Begin a transaction at an isolation level such as "repeatable read". Fails on a read-only server."""
 
     async def append(self, key: str, element: int) -> Reply:
         """Append an element to a list."""
@@ -153,7 +152,7 @@ class WorkloadClient:
         return await transact(self._client, self._isolation, steps)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
-        """Read a list if the node has applied the log up to the primary's position, which meets every bound."""
+        """Read a list only if the node has caught up with the primary, which satisfies any limit on the lag."""
         try:
             primary = await self._system.status(await self._system.route(0, None))
             own = await self._system.status(self._node)

@@ -1,6 +1,7 @@
-"""The base of all SQL systems, and of those whose failover, backups and clones are the work of Acked.
+"""Base classes for the SQL systems.
 
-The settings and requirements that the SQL systems have in common.
+`SqlSystem` is the base of all of them. `OperatedSystem` adds failover by Acked, and `BackedUpSystem` adds backups
+and clones.
 """
 
 import abc
@@ -34,11 +35,11 @@ from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
 
-FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a dead primary")]
+FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a failed primary")]
 
 
 class SqlSettings:
-    """What follows from a scenario's settings."""
+    """The contract, ports and build that are derived from a scenario's settings."""
 
     contract: Contract
     ports: Mapping[str, int]
@@ -52,18 +53,18 @@ def require_users(system: str, cluster: Cluster) -> None:
 
 
 def shared_password() -> str:
-    """Return the password of all accounts, which only this command's runs know."""
+    """Return the password of all accounts. It is random, and is shared by the runs of one Acked command."""
     return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
 
 
 class SqlNode(Protocol):
-    """The server of one node, whoever decides on its role."""
+    """The server of one node, whether its role is managed by Acked or by the system itself."""
 
     account: ServiceAccount
     admin: AdminPool
 
     def client(self) -> SqlClient:
-        """Return a client without an operator's rights."""
+        """Return a client without administrative privileges."""
 
     async def version(self) -> str:
         """Return the version of the running server."""
@@ -86,7 +87,7 @@ class BackedUpServer(SqlServer, Protocol):
         """Copy the data of the running server on `source` to `name`, in this server's home."""
 
     async def restore(self, name: str) -> None:
-        """Replace the data of the stopped server by the backup `name`, which is used up."""
+        """Replace the data of the stopped server with the backup `name`. The backup no longer exists afterward."""
 
     async def clone(self, primary: Machine) -> None:
         """Restore a fresh backup of the primary."""
@@ -106,7 +107,7 @@ BACKUP_OPERATIONS: Mapping[str, Collection[Effect]] = {
 
 
 class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
-    """A subclass calls `_configure` in its `__init__`, and fills `_servers` in its `setup`."""
+    """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
     client_class = WorkloadClient
     key_bytes = 1500
@@ -157,7 +158,7 @@ class OperatedSystem(SqlSystem[ServerT]):
         await self._group.form()
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask a server, and add what the group knows."""
+        """Return a server's status, with the epoch and the replication state that the group tracks."""
         status = await self._servers[node].status()
         counts, epoch = self._group.caught_up(node), self._group.epoch_of(node)
         note = self._group.problems() if status.role is Role.PRIMARY else status.note
@@ -168,7 +169,7 @@ class OperatedSystem(SqlSystem[ServerT]):
         return self._group.primary
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Fence the primary and promote `node`. The servers never object, so `force` changes nothing."""
+        """Fence the primary and promote `node`. The servers never refuse a promotion, so `force` has no effect."""
         await self._group.promote(node)
 
     async def switch_over(self, node: str) -> None:
@@ -184,7 +185,7 @@ class OperatedSystem(SqlSystem[ServerT]):
 
 
 class BackedUpSystem(OperatedSystem[BackedUpT]):
-    """Also has an operator's backups and clones."""
+    """An `OperatedSystem` whose nodes can also be backed up, restored and cloned."""
 
     operations = BACKUP_OPERATIONS
 
@@ -202,7 +203,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         position = await self._group.replace_data(node, lambda: server.restore("backup"))
         others = self._servers if node == self._group.primary else ()
         return {
-            **dict.fromkeys(others, f"gave up its data, to be cloned from {node}"),
+            **dict.fromkeys(others, f"discarded its data, to be cloned from {node}"),
             node: f"restarted from its backup, and answers at position {position}",
         }
 
@@ -210,7 +211,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         """Replace the data of a replica by a fresh copy of the primary's data."""
         server, primary = self._servers[node], self._servers[self._group.primary]
         if server is primary:
-            raise OperationFailed("the primary can't be cloned from itself")
+            raise OperationFailed("the primary cannot be cloned from itself")
 
         position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
         return f"restarted from a clone of {primary.machine.name}, and answers at position {position}"

@@ -1,10 +1,10 @@
-"""Serves the lists in the SQLite database of the working directory. It knows nothing of replication.
+"""A small network server for the lists in an SQLite database in the working directory. It does not replicate.
 
     python -m nodes.systems.sqlite.server serve ADDRESS PORT JOURNAL SYNCHRONOUS
     python -m nodes.systems.sqlite.server check
 
-`check` prints what `integrity_check` finds. The server exits after any error of a write, so that only SQLite's
-recovery decides about that write.
+`check` prints the problems that `PRAGMA integrity_check` finds. The server exits after any SQLite error, so that
+SQLite's crash recovery alone determines the outcome of a failed write.
 """
 
 import contextlib

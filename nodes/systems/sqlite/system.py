@@ -1,6 +1,6 @@
-"""SQLite on one machine, without any replication (docs/reference/systems.md).
+"""The system `sqlite`: SQLite on one machine, without replication (docs/reference/systems.md).
 
-How Acked starts the server of `nodes.systems.sqlite.server`, talks to it, and checks its database.
+This module starts the server in `nodes.systems.sqlite.server`, provides its client, and checks its database.
 """
 
 import math
@@ -90,7 +90,7 @@ class SqliteClient:
 
 
 class Sqlite:
-    """SQLite as a `nodes.systems.mirror.system.Application`. `code` holds the server's source."""
+    """SQLite as a `nodes.systems.mirror.system.Application`. `code` is the directory of the server's source."""
 
     def __init__(self, options: SqliteOptions, port: int, code: str = OWN_CODE) -> None:
         self._options, self._port, self._code = options, port, code
@@ -98,7 +98,7 @@ class Sqlite:
     async def home(self, machine: Machine) -> str:
         return machine.directory
 
-    async def initialise(self, machine: Machine, directory: str) -> None:
+    async def initialize(self, machine: Machine, directory: str) -> None:
         """Do nothing: the server creates its database."""
 
     def command(self, machine: Machine, directory: str) -> list[str]:
@@ -113,7 +113,7 @@ class Sqlite:
         client = self.client(machine)
         try:
             return str((await client.ask(op="read", keys=[]))["version"])
-        except Exception as error:  # whatever leaves an operation without an answer
+        except Exception as error:  # any error that leaves the request unanswered
             raise NodeError(f"{machine.name}: {error}") from error
         finally:
             await client.close()

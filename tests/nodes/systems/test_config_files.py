@@ -51,7 +51,7 @@ def taken(system, text):
         ("valkey", "loadmodule 7734"),
     ],
 )
-def test_of_a_path_an_address_a_command_or_a_secret_only_the_name_is_kept(system, text):
+def test_only_the_name_of_a_path_address_command_or_secret_is_kept(system, text):
     made = scenario(system, text)
     assert made.config.left_out and not made.config.taken
     assert "7734" not in scenario_file.dump(made)
@@ -64,8 +64,8 @@ def test_of_a_path_an_address_a_command_or_a_secret_only_the_name_is_kept(system
         ("postgresql", "fsync = 'hunter2 off'", "my.conf:1: fsync has a value"),
         ("postgresql", f"{NAMES} = 'a'' password=hunter2'", f"my.conf:1: {NAMES} has a value"),
         ("postgresql", "wal_receiver_timeout = hunter2", "my.conf:1: wal_receiver_timeout has a value"),
-        ("postgresql", "include 'hunter2'", "my.conf:1: the included file can't be read"),
-        ("postgresql", "include_dir 'hunter2'", "my.conf:1: the included files can't be listed"),
+        ("postgresql", "include 'hunter2'", "my.conf:1: the included file cannot be read"),
+        ("postgresql", "include_dir 'hunter2'", "my.conf:1: the included files cannot be listed"),
         ("postgresql", "include 'my.conf'", "does one include itself"),
         ("postgresql", "include 'pipe'", "not a regular file"),
         ("patroni", "a: b\nc: 'hunter2", "my.yml:2: this is not valid YAML"),
@@ -107,7 +107,7 @@ def test_an_absolute_include_prefers_the_copy_beside_the_file_and_is_otherwise_n
 
 
 @pytest.mark.parametrize("files", ["[patroni.yml, live.yml]", "[live.yml, patroni.yml]"])
-def test_patronis_live_settings_replace_its_bootstrap_and_lose_to_a_nodes_own(files):
+def test_patronis_live_settings_replace_bootstrap_and_are_overridden_by_local_ones(files):
     Path("patroni.yml").write_text(
         "bootstrap: {dcs: {synchronous_mode: on}}\npostgresql: {parameters: {fsync: off}}"
     )
@@ -138,7 +138,7 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
 
 
 @pytest.mark.parametrize(
-    ("system", "text", "mode", "blamed"),
+    ("system", "text", "mode", "causes"),
     [
         ("postgresql", f"synchronous_commit = yes\n{NAMES} = 'a'", "semi_sync", []),
         ("postgresql", "synchronous_commit = remote_apply", "async", [NAMES]),
@@ -169,10 +169,10 @@ def test_redis_keeps_repeated_directives_and_knows_the_old_names():
         ("valkey", "appendonly yes\nappendfsync always", "async", [""]),
     ],
 )
-def test_the_file_and_the_servers_defaults_choose_the_mode_and_the_risks(system, text, mode, blamed):
+def test_the_file_and_the_servers_defaults_choose_the_mode_and_the_risks(system, text, mode, causes):
     made = scenario(system, text)
     assert made.mode == mode
-    assert [risk.setting for risk in assembly.system(made).risks() if risk.fault_scenarios] == blamed
+    assert [risk.setting for risk in assembly.system(made).risks() if risk.fault_scenarios] == causes
 
 
 def test_the_servers_answer_outranks_the_spelling_until_a_setting_changes():

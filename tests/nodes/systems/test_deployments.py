@@ -50,7 +50,7 @@ def deployment(*arguments):
         ("patroni", "tags: {nosync: true}\nscope: a", "without this tag"),
         ("patroni", "tags: {failover_priority: 0}\nscope: a", "without this tag"),
         ("patroni", "tags: {replicatefrom: b}\nscope: a", "without this tag"),
-        ("patroni", "bootstrap: {dcs: {standby_cluster: {host: b}}}", "acknowledges no write"),
+        ("patroni", "bootstrap: {dcs: {standby_cluster: {host: b}}}", "does not accept writes"),
         ("patroni", "citus: {group: 0}\nscope: a", "Citus"),
         ("patroni", "pause: true", "resume"),
         ("patroni", "postgresql: {custom_conf: /x}", "--config"),
@@ -61,10 +61,10 @@ def deployment(*arguments):
         ("mysql", "loose-group_replication_group_seeds = a:1", "Group Replication"),
         ("mysql", "skip-grant-tables", "no replica"),
         ("mysql", "ndbcluster", "NDB"),
-        ("mysql", "init_connect = 'SET sql_log_bin = 0'", "no statement"),
+        ("mysql", "init_connect = 'SET sql_log_bin = 0'", "does not run statements"),
         ("mysql", "innodb_force_recovery = 1", "normal operation"),
         ("mysql", "replicate-wild-ignore-table = %.%\nreplicate-wild-ignore-table = a.%", "every table"),
-        ("mysql", "rpl_semi_sync_source_enabled\nrpl_semi_sync_source_timeout = 99999", "in vain"),
+        ("mysql", "rpl_semi_sync_source_enabled\nrpl_semi_sync_source_timeout = 99999", "never comes"),
         ("mariadb", "wsrep_on\nlog-bin", "--system galera"),
         ("galera", "wsrep_provider = none\nwsrep_on", "--system mariadb"),
         ("galera", "wsrep_cluster_address = gcomm://a,b?pc.ignore_sb=true\nwsrep_on", "Move them"),
@@ -82,7 +82,7 @@ def deployment(*arguments):
         ("redis", "min-slaves-to-write 3", "--nodes 4"),
     ],
 )
-def test_another_deployment_is_refused_with_its_line_and_a_way_on_that_works(system, text, reason):
+def test_another_deployment_is_refused_with_its_line_and_advice_that_works(system, text, reason):
     with pytest.raises(UsageError, match=f"mine:2: .*{reason}") as refusal:
         scenario(system, text)
     said = str(refusal.value)
@@ -136,13 +136,13 @@ def test_a_harmless_value_or_an_overridden_line_is_neither_refused_nor_warned_of
         ("patroni", "postgresql: {recovery_conf: {recovery_min_apply_delay: 1h}}", "delays"),
         ("mysql", SEMI_SYNC, "primary only"),
         ("mysql", "binlog-do-db = shop", "filters"),
-        ("mysql", "skip-log-slave-updates", "what they lack"),
+        ("mysql", "skip-log-slave-updates", "up to date"),
         ("mysql", "skip-slave-start", "START REPLICA"),
         ("galera", "wsrep_provider_options = pc.weight=3\nwsrep_on", "one vote"),
-        ("galera", "wsrep_cluster_address = gcomm://\nwsrep_on", "of its own"),
-        ("galera", "wsrep_cluster_address = gcomm://?pc.wait_prim=no\nwsrep_on", "of its own"),
+        ("galera", "wsrep_cluster_address = gcomm://\nwsrep_on", "bootstrap a new cluster"),
+        ("galera", "wsrep_cluster_address = gcomm://?pc.wait_prim=no\nwsrep_on", "bootstrap a new cluster"),
         ("galera", "wsrep_sst_method = mariabackup\nwsrep_on", "rsync"),
-        ("mariadb", "bind-address = 127.0.0.1\nlog-bin", "another host"),
+        ("mariadb", "bind-address = 127.0.0.1\nlog-bin", "other hosts"),
         ("redis", "requirepass a", "masterauth"),
         ("redis", 'rename-command CONFIG ""', "a failover"),
         ("redis", "slave-priority 0", "never promote"),
@@ -163,7 +163,7 @@ def test_sentinel_needs_a_server_that_it_may_promote():
         scenario("redis", "replica-priority 0", "settings.failover=sentinel")
 
 
-def test_mariadb_without_a_binary_log_runs_only_alone_and_is_not_blamed_for_one():
+def test_mariadb_without_a_binary_log_runs_only_alone_and_has_no_binary_log_risk():
     with pytest.raises(UsageError, match=r"mine: log_bin is not set.*--nodes 1"):
         scenario("mariadb", SEMI_SYNC)
     assert not [
@@ -221,7 +221,7 @@ def test_a_strict_patroni_needs_a_standby():
     scenario("patroni", text, "nodes=2")
 
 
-def test_persisted_values_that_the_server_would_ignore_do_not_vouch_for_it():
+def test_persisted_values_that_the_server_would_ignore_are_refused():
     text, persisted = "persisted-globals-load = OFF\nsync_binlog = 0", Path("mysqld-auto.cnf")
     scenario("mysql", text)
     persisted.write_text(json.dumps({"any": {"sync_binlog": {"Value": "1"}}}))

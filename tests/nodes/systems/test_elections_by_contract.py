@@ -41,7 +41,7 @@ def compare(
     k: int = 1,
     failover: Failover = Failover.AUTOMATIC,
 ) -> None:
-    """Go through all that may be left of a cluster, and may have lost its power, after a term of n1's."""
+    """Check every combination of remaining nodes and power losses after an epoch with n1 as the primary."""
     contract = contract_for(mode, data, k=k, failover=failover)
     members = tuple(store.Member(name=name, host="-", port=1, witness=name not in data) for name in names)
     settings = store.NodeSettings(

@@ -1,4 +1,4 @@
-"""A server that can't start says why, and so does a client that can't connect."""
+"""A server that cannot start says why, and so does a client that cannot connect."""
 
 import asyncio
 import socket
@@ -62,5 +62,5 @@ def test_a_client_that_cannot_connect_says_why(connect):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         message = asyncio.run(asyncio.wait_for(main(closed.getsockname()[1]), 60))
-    assert message.startswith("can't connect to n1: ")
+    assert message.startswith("cannot connect to n1: ")
     assert "refused" in message

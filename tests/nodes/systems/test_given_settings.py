@@ -1,4 +1,4 @@
-"""Servers that can't be asked for their settings list what they were given."""
+"""Servers that cannot be asked for their settings list what they were given."""
 
 import asyncio
 

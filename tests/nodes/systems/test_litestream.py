@@ -1,4 +1,4 @@
-"""Litestream's replica outlives a lost disk, but not its run."""
+"""Litestream's replica survives a disk loss, and is removed with its run."""
 
 import os
 import subprocess

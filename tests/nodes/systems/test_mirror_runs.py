@@ -64,7 +64,7 @@ def test_the_matrix_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("bug", [bug for bug in BUGS if bug not in BY_THE_MATRIX])
-def test_the_search_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
+def test_fuzzing_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
     options = ("--system=mirror", f"--bug={bug}", "--no-shrink", "--seeds=3", "--time=1800", "--json")
     argv = [
         sys.executable,

@@ -56,7 +56,7 @@ def test_a_scenario_changes_single_settings_and_gets_only_the_listed_requests(fi
     assert plugins.implements(system, System.version) and not plugins.implements(system, System.promote)
 
 
-def test_a_search_has_the_modes_of_the_file(file: Path) -> None:
+def test_fuzzing_has_the_modes_of_the_file(file: Path) -> None:
     assert target.fuzz_target(system=str(file)).modes == (Mode.QUORUM,)
 
 

@@ -74,7 +74,7 @@ def test_an_error_of_wait_does_not_make_the_write_a_failure():
     converse(append_raises(ErrorReply, "UNBLOCKED"), PONG, b":1\r\n", b"-UNBLOCKED demoted\r\n", wait=wait)
 
 
-def test_the_write_after_a_time_out_goes_over_a_new_connection():
+def test_the_write_after_a_timeout_goes_over_a_new_connection():
     async def calls(client, commands):
         waiting = asyncio.create_task(client.append("key", 1))
         while len(commands) < 2:

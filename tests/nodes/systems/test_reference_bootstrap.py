@@ -1,4 +1,4 @@
-"""How the reference store's cluster is founded where the first node takes its time."""
+"""How the reference store's cluster is bootstrapped when the first node is slow."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from nodes.systems.reference import ANSWER_S
 SLOW_UNTIL_S = 8.0
 
 
-def test_a_first_node_that_answers_late_has_founded_the_cluster(
+def test_a_first_node_that_answers_late_has_bootstrapped_the_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     usual, flush_ns, flushes = SimulatedKernel.sync_ns, int(0.8 * ANSWER_S * 1e9), []

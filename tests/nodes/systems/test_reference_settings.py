@@ -1,4 +1,4 @@
-"""What the reference store says of settings that it refuses."""
+"""The errors for invalid settings of the reference store."""
 
 from types import SimpleNamespace
 from typing import Any

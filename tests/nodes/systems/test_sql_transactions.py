@@ -1,4 +1,4 @@
-"""Transactions on the SQL systems: honest outcomes, the models of the levels, and whole runs."""
+"""Transactions on the SQL systems: definite and unknown outcomes, the models of the levels, and whole runs."""
 
 import asyncio
 

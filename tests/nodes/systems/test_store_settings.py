@@ -63,7 +63,7 @@ def test_the_contract_follows_from_the_settings(scenario, copies, failover, read
         (("reference", "async", 3, {"ports": 7000}), "ports"),
     ],
 )
-def test_a_setting_that_the_system_cannot_honour_is_refused(scenario, field):
+def test_a_setting_that_the_system_cannot_honor_is_refused(scenario, field):
     with pytest.raises(SettingError) as refused:
         contract(*scenario)
     assert refused.value.field == field

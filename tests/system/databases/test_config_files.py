@@ -31,7 +31,7 @@ def verify(directory, system, text, *more, fault_scenario="all-lose-power", file
         pytest.param("postgresql", "fsync = off (my.conf:5)", marks=pytest.mark.long),
     ],
 )
-def test_verify_blames_the_setting_finds_a_fix_and_touches_no_configured_path(tmp_path, system, setting):
+def test_verify_names_the_setting_finds_a_fix_and_touches_no_configured_path(tmp_path, system, setting):
     named = tmp_path / "production"
     named.mkdir()
     named.chmod(0o777)

@@ -96,7 +96,7 @@ ORDERLY = "pg_ctl -D a -m fast stop; sleep 1; pg_ctl -D b promote"
     [("sync", LOSSY, "failed"), ("async", LOSSY, "passed"), ("sync", ORDERLY, "passed")],
     ids=["forbidden-loss", "permitted-loss", "no-loss"],
 )
-def test_a_failover_is_judged_and_measured(
+def test_a_failover_is_checked_and_measured(
     pair: Pair, tmp_path: Path, mode: str, script: str, verdict: str
 ) -> None:
     result = run(tmp_path, pair.url, mode, [*pair.shell, script])

@@ -24,7 +24,7 @@ CASES = (
 
 
 @pytest.mark.parametrize(("case", "checker", "right"), sample(CASES, CASES[3:4]))
-def test_a_once_misjudged_scenario_gets_the_right_verdict(
+def test_a_scenario_that_once_got_a_wrong_verdict_gets_the_right_one(
     tmp_path: Path, case: str, checker: str, right: tuple[str, ...]
 ) -> None:
     scenario = Path(__file__).with_name("field") / f"{case}.yaml"

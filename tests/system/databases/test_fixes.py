@@ -54,7 +54,7 @@ def find_fix(kind, *files):
 
 
 def apply_fix(directory, text, primary, replica):
-    """Mend all risks of a file, and return the printed text. Data, replication and the new values must last."""
+    """Fix all risks of a file, and return the printed text. Data, replication and the new values must last."""
     file = directory / primary.file.name
     file.write_text(text)
     fix, printed = find_fix(type(primary), file)
@@ -186,7 +186,7 @@ def test_patroni_becomes_strict_despite_the_lines_of_a_node(tmp_path, synchronou
 
 @pytest.mark.long
 @pytest.mark.needs("mariadbd")
-def test_galera_flushes_and_heeds_its_quorum(tmp_path):
+def test_galera_flushes_and_respects_its_quorum(tmp_path):
     text = """[mysqld]
 wsrep_on = ON
 wsrep_provider_options = "pc.ignore_sb=true"

@@ -1,4 +1,4 @@
-"""The short form of the track record: documented losses are found, and safe configurations are not accused."""
+"""The short track record finds the documented losses, and reports no false positives for safe settings."""
 
 import json
 import subprocess
@@ -18,7 +18,7 @@ TRACK_RECORD = (sys.executable, "-m", "tests.support.campaigns.track_record")
 SAMPLE = ("02a-*", "07a-*", "10a-*", "20a-*")
 
 
-def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats_nothing(
+def test_the_short_track_record_gives_the_documented_results_and_a_resume_repeats_nothing(
     tmp_path: Path,
 ) -> None:
     command = [*TRACK_RECORD, *size(SAMPLE, ["--short"]), "--jobs=1", "--json", f"--resume={tmp_path}/batch"]
@@ -33,7 +33,7 @@ def test_the_short_calibration_gives_the_documented_results_and_a_resume_repeats
     assert all(f"| [{name}]" in (tmp_path / "page.md").read_text() for name in first)
 
 
-def test_mysql_from_conda_forge_loses_writes_after_its_time_out_and_refuses_a_misspelt_option(
+def test_mysql_from_conda_forge_loses_writes_after_its_timeout_and_refuses_a_misspelt_option(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with tempfile.TemporaryDirectory(dir="/opt") as releases:  # a server that gives up root must reach it

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
 
 @contextlib.asynccontextmanager
 async def running(kind, cluster, mode=Mode.SEMI_SYNC, **settings):
-    settings["ports"] = {"server": 15000}  # the cases of the track record have the default port
+    settings["ports"] = {"server": 15000}  # the known issues of the track record have the default port
     system = kind(SystemConfig(mode=mode, nodes=tuple(cluster.machines), settings=settings, seed=0))
     await set_up(system, cluster)
     try:
@@ -50,7 +50,7 @@ async def joined(system, node, role, elements):
     await until(condition, f"{node} as {role} with {elements}", deadline_s=120)
 
 
-async def failover_waits_for_the_holder_and_fences_a_paused_primary(cluster, unexpected_exits):
+async def failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary(cluster, unexpected_exits):
     n1, n2, n3 = cluster.machines.values()
     async with running(PostgresSystem, cluster, failover="automatic") as system:
         await n2.kill()
@@ -103,7 +103,7 @@ async def restore_clone_and_promote(system, cluster):
         await joined(system, old, Role.REPLICA, [1, 3])
 
 
-async def a_commit_waits_on_after_the_clients_time_out(cluster):
+async def a_commit_waits_on_after_the_clients_timeout(cluster):
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
     async with running(PostgresSystem, cluster) as system:
         admin = system._servers["n1"].admin
@@ -122,7 +122,7 @@ async def a_commit_waits_on_after_the_clients_time_out(cluster):
 async def postgresql_operator(cluster):
     async with running(PostgresSystem, cluster) as system:
         await restore_clone_and_promote(system, cluster)
-        with pytest.raises(OperationFailed, match="no commit waited"):
+        with pytest.raises(OperationFailed, match="no commit was waiting"):
             await system.cancel_waits("n2")
 
         await cluster.machines["n1"].kill()
@@ -164,12 +164,14 @@ async def galera_answers_without_a_quorum(cluster, unexpected_exits):
         await until(needs_operator, "n1 to miss its quorum", deadline_s=120)
 
 
-def test_a_failover_waits_for_the_holder_and_fences_a_paused_primary(tmp_path):
-    on_cluster(failover_waits_for_the_holder_and_fences_a_paused_primary, tmp_path, timeout_s=400)
+def test_a_failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary(tmp_path):
+    on_cluster(
+        failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary, tmp_path, timeout_s=400
+    )
 
 
-def test_a_clients_time_out_does_not_cancel_its_commit(tmp_path):
-    on_cluster(a_commit_waits_on_after_the_clients_time_out, tmp_path, machines=2, timeout_s=400)
+def test_a_clients_timeout_does_not_cancel_its_commit(tmp_path):
+    on_cluster(a_commit_waits_on_after_the_clients_timeout, tmp_path, machines=2, timeout_s=400)
 
 
 @pytest.mark.parametrize("steps", [postgresql_operator, mariadb_operator])
@@ -178,5 +180,5 @@ def test_an_operator_restores_clones_and_promotes(steps, tmp_path):
 
 
 @pytest.mark.long
-def test_galera_tells_its_status_although_all_statements_wait_for_a_quorum(tmp_path):
+def test_galera_reports_its_status_although_all_statements_wait_for_a_quorum(tmp_path):
     on_cluster(galera_answers_without_a_quorum, tmp_path, machines=2, ip=6, timeout_s=400)

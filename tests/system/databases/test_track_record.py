@@ -1,4 +1,4 @@
-"""A calibration agrees only with what is documented, counts its tries, and resumes."""
+"""A reproduction of the track record passes only with the documented results, counts attempts, and resumes."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -46,7 +46,7 @@ def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batc
     return Batch(name="batch", record=record, runs=tuple(runs))
 
 
-def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
+def reproduce(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
     suite = suite_of(repeat, **known)
     batch = answer_requests(suite, results)
     assert suite.next(60, ()) is None
@@ -70,10 +70,10 @@ def calibrate(results: Results, repeat: int = 1, **known: Any) -> TrackRecord:
         ({**SAFE, "tries": 3}, [(INCONCLUSIVE, 2)], FAILED),
     ],
 )
-def test_a_calibration_passes_only_if_the_runs_agree_with_the_documented_outcome(
+def test_a_reproduction_passes_only_if_the_runs_agree_with_the_documented_outcome(
     known: dict[str, Any], results: Results, verdict: Verdict
 ) -> None:
-    assert calibrate(results, **known).verdict is verdict
+    assert reproduce(results, **known).verdict is verdict
 
 
 def test_a_skipped_run_agrees_with_nothing() -> None:
@@ -82,20 +82,20 @@ def test_a_skipped_run_agrees_with_nothing() -> None:
     assert (result.verdict, result.test_cases[0].state) == (INCONCLUSIVE, TestCaseState.SKIPPED)
 
 
-def test_a_case_with_an_unfinished_repetition_does_not_pass() -> None:
+def test_a_known_issue_with_an_unfinished_repetition_does_not_pass() -> None:
     suite = suite_of(2, **SAFE)
     result = suite.conclude(answer_requests(suite, [(PASSED, 0)]))
     assert (result.verdict, result.test_cases[0].state) == (INCONCLUSIVE, TestCaseState.NOT_RUN)
 
 
-def test_a_resumed_calibration_counts_recorded_runs_that_it_did_not_request_again() -> None:
+def test_a_resumed_reproduction_counts_recorded_runs_that_it_did_not_request_again() -> None:
     batch = answer_requests(suite_of(2, **SAFE), [(PASSED, 0), (FAILED, 1)])
     assert suite_of(2, **SAFE).conclude(replace(batch, runs=batch.runs[1:])).verdict is FAILED
 
 
 def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
     missed, found = (PASSED, 0), (FAILED, 7)
-    result = calibrate([found, missed, found, missed, missed, found], 3, tries=3, **LOSS)
+    result = reproduce([found, missed, found, missed, missed, found], 3, tries=3, **LOSS)
     (tmp_path / "page.md").write_text("before\n<!-- make track-record -->\nstale\n<!-- end -->\nafter\n")
     track_record.write(tmp_path / "page.md", msgspec.json.encode(result))
     page = (tmp_path / "page.md").read_text()
@@ -106,13 +106,13 @@ def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
 
 def test_only_a_complete_result_replaces_the_page(tmp_path: Path) -> None:
     unfinished = suite_of(**SAFE).conclude(answer_requests(suite_of(**SAFE), []))
-    for printed in (unfinished, replace(calibrate([(PASSED, 0)], **SAFE), interrupted=True), {"error": "x"}):
+    for printed in (unfinished, replace(reproduce([(PASSED, 0)], **SAFE), interrupted=True), {"error": "x"}):
         with pytest.raises(SystemExit, match="left as it was"):
             track_record.write(tmp_path / "page.md", msgspec.json.encode(printed))
     assert not (tmp_path / "page.md").exists()
 
 
-def test_all_installed_cases_load_and_can_be_chosen() -> None:
+def test_all_installed_known_issues_load_and_can_be_chosen() -> None:
     assert {int(known_issue.name[:2]) for known_issue in known_issues()} >= set(range(1, 24))
     assert {known_issue.name[:2] for known_issue in known_issues(["2"])} == {"02"}
     assert {known_issue.scenario.system for known_issue in known_issues(["mariadb"])} == {"mariadb"}

@@ -1,4 +1,4 @@
-"""The example of docs/how-to/run-the-mirror.md, as printed. Only its addresses, port, lease and directory change."""
+"""Runs the example in docs/how-to/run-the-mirror.md with other addresses, port, lease and directory."""
 
 import contextlib
 import re

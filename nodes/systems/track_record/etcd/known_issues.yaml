@@ -1,6 +1,6 @@
 19a-etcd-kills-under-load:
   setting: writes are transactions that compare many keys
-  fault: all members are killed again and again under load
+  fault: all members are killed repeatedly under load
   documented: A member can store its applied index before the entry itself, and skips the entry after a crash.
   source: https://github.com/etcd-io/etcd/issues/13766
   verdict: failed
@@ -30,8 +30,8 @@
 
 21b-etcd-kills-under-load:
   setting: writes are transactions that compare many keys
-  fault: all members are killed again and again under load
-  documented: The defect of row 19 came with 3.5.0.
+  fault: all members are killed repeatedly under load
+  documented: The defect of known issue 19a was introduced in 3.5.0.
   source: https://github.com/etcd-io/etcd/issues/13766
   verdict: passed
   loses: false

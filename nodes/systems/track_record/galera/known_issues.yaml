@@ -27,7 +27,7 @@
 31b-galera-peers-killed:
   setting: innodb_flush_log_at_trx_commit=1
   fault: two of three nodes fail, one after the other; the writer loses its disk
-  documented: A node without a majority of the last members takes no writes.
+  documented: A node without a majority of the last members accepts no writes.
   source: https://galeracluster.com/library/documentation/weighted-quorum.html
   verdict: passed
   loses: false

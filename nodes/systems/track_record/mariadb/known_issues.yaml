@@ -1,7 +1,7 @@
 10a-mariadb-semi-sync-timeout:
   setting: semi-sync, rpl_semi_sync_master_timeout=500
-  fault: the primary is cut off and killed; the most advanced replica is promoted
-  documented: After the timeout the primary goes on with asynchronous replication.
+  fault: the primary is isolated and killed; the most advanced replica is promoted
+  documented: After the timeout the primary continues with asynchronous replication.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: failed
   loses: true
@@ -9,15 +9,15 @@
 
 10b-mariadb-async-failover:
   setting: asynchronous replication
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: A failover loses the transactions that had not reached a replica.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: failed
   loses: true
 
 11a-mariadb-after-commit:
-  setting: semi-sync, AFTER_COMMIT; reads are believed to last
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  setting: semi-sync, AFTER_COMMIT; reads are assumed to be durable
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: With AFTER_COMMIT other clients can read a transaction before a replica has it.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: failed
@@ -26,7 +26,7 @@
 
 11b-mariadb-after-sync:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC no client sees a transaction before a replica has it.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: passed
@@ -51,7 +51,7 @@
 
 13a-mariadb-relay-log-applied:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
-  fault: the primary dies; its lagging replica applies the relay log and is promoted
+  fault: the primary crashes; its lagging replica applies the relay log and is promoted
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: passed
@@ -60,7 +60,7 @@
 
 13b-mariadb-relay-log-purged:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
-  fault: the primary dies; its lagging replica restarts and is promoted
+  fault: the primary crashes; its lagging replica restarts and is promoted
   documented: A replica that uses GTIDs deletes its relay log when it restarts.
   source: https://github.com/mariadb-corporation/mariadb-docs/pull/844
   verdict: failed
@@ -69,7 +69,7 @@
 
 13c-mariadb-soak:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed; automatic failover
-  fault: kills, partitions, power cuts, pauses and lost disks, one after the other
+  fault: kills, partitions, power cuts, pauses and disk losses, one after the other
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://mariadb.com/kb/en/semisynchronous-replication/
   verdict: passed
@@ -79,18 +79,18 @@
 13f-mariadb-binlog-flush-fails:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
   fault: a flush of the primary's binary log fails; half a second later its power is cut
-  documented: With sync_binlog=1 a crash takes no committed transaction from the binary log. The primary goes on
+  documented: With sync_binlog=1 a crash loses no committed transaction of the binary log. The primary continues
     after the error, and recovers with a shorter log than its replica has. Replication stops, and so do writes.
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#sync_binlog
   verdict: failed
   checker: liveness
   tries: 3
   new: true
-  open: It repeated in 1 of 10 runs. Usually the error strikes InnoDB's log, and then the server stops in time.
+  open: It was reproduced in 1 of 10 runs. Usually the error hits InnoDB's log, and then the server stops in time.
 
 13h-mariadb-reconnect-deadlock:
   setting: semi-sync, no timeout, slave_net_timeout=4, one replica
-  fault: the primary is cut off from its replica five times
+  fault: the primary is isolated from its replica five times
   documented: A replica reconnects after slave_net_timeout. But two threads of the primary then wait for each other.
     Replication stops, and so do writes.
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#slave_net_timeout

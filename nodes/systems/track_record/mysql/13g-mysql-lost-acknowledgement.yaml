@@ -8,5 +8,5 @@ ready_s: 180
 workload: {name: append, clients: 2, rate: 50, lists: 1, length: 1000}
 time_limit_s: 10
 faults:
-  # The cut outlasts replica_net_timeout. Otherwise TCP would deliver the acknowledgement late.
+  # The partition outlasts replica_net_timeout. Otherwise TCP would deliver the acknowledgement late.
   - {partition: {shape: one-way, direction: deaf}, target: n1, at_s: 1, for_s: 8}

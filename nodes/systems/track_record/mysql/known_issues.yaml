@@ -1,14 +1,14 @@
 10c-mysql-semi-sync-timeout:
   setting: semi-sync, rpl_semi_sync_source_timeout=500
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: After the timeout the source reverts to asynchronous replication.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
   verdict: failed
   loses: true
 
 11c-mysql-after-commit:
-  setting: semi-sync, AFTER_COMMIT; reads are believed to last
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  setting: semi-sync, AFTER_COMMIT; reads are assumed to be durable
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: With AFTER_COMMIT other clients can see a transaction before a replica has acknowledged it.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
   verdict: failed
@@ -17,7 +17,7 @@
 
 11d-mysql-after-sync:
   setting: semi-sync, AFTER_SYNC, no timeout, all logs flushed
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: With AFTER_SYNC all clients see a transaction only after a replica has acknowledged it.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-source.html
   verdict: passed
@@ -52,7 +52,7 @@
 
 13d-mysql-relay-log-kept:
   setting: semi-sync, all logs flushed, relay_log_recovery=0 (the default)
-  fault: the primary dies; its lagging replica restarts and is promoted
+  fault: the primary crashes; its lagging replica restarts and is promoted
   documented: An acknowledged transaction is in a replica's relay log.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-semisync.html
   verdict: passed
@@ -60,7 +60,7 @@
 
 13e-mysql-relay-log-recovery:
   setting: semi-sync, all logs flushed, relay_log_recovery=1
-  fault: the primary dies; its lagging replica restarts and is promoted
+  fault: the primary crashes; its lagging replica restarts and is promoted
   documented: With relay_log_recovery a replica begins a new relay log when it starts, and fetches the rest from the source.
   source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-replica.html
   verdict: failed
@@ -68,7 +68,7 @@
 
 13g-mysql-lost-acknowledgement:
   setting: semi-sync, AFTER_SYNC, no timeout; all clients write to one row
-  fault: the primary does not hear its replica for 8 s
+  fault: the replica's messages to the primary are dropped for 8 s
   documented: If its acknowledgement is lost, a commit still waits after the replica has reconnected. The
     acknowledgement of a later commit releases it.
   source: https://bugs.mysql.com/bug.php?id=104015
@@ -76,7 +76,7 @@
   checker: liveness
 
 25a-mysql-repeatable-read:
-  setting: repeatable read (the default), held to the model repeatable-read (Adya's PL-2.99)
+  setting: repeatable read (the default), checked against the model repeatable-read (Adya's PL-2.99)
   fault: none
   documented: Repeatable read allows G2-item, G-single and lost updates, and violates internal consistency.
   source: https://jepsen.io/analyses/mysql-8.0.34
@@ -85,7 +85,7 @@
   checker: transactions
 
 25b-mysql-serializable:
-  setting: serializable, held to the model serializable
+  setting: serializable, checked against the model serializable
   fault: none
   documented: Jepsen found no anomaly at serializable on a single server.
   source: https://jepsen.io/analyses/mysql-8.0.34

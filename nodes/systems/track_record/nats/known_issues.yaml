@@ -8,7 +8,7 @@
 
 17b-nats-one-power-cut-and-a-split:
   setting: R3, default sync_interval
-  fault: one follower lags, the other follower loses power, and the leader is cut off
+  fault: one follower lags, the other follower loses power, and the leader is isolated
   documented: One crash of an operating system can lose acknowledged messages and leave the replicas different
     for good.
   source: https://jepsen.io/analyses/nats-2.12.1
@@ -18,7 +18,7 @@
 
 17c-nats-flipped-bit:
   setting: R3, sync_interval always
-  fault: one bit flips in a message block of one follower, which later leads
+  fault: one bit flips in a message block of one follower, which later becomes the leader
   documented: A single damaged bit on a minority of the servers can lose many acknowledged messages.
   source: https://github.com/nats-io/nats-server/issues/7549
   verdict: failed
@@ -27,7 +27,7 @@
 
 17d-nats-damaged-snapshot:
   setting: R3, sync_interval always
-  fault: one bit flips in the metadata snapshot of one server, which later leads the metadata while another
+  fault: one bit flips in the metadata snapshot of one server, which is later the metadata leader while another
     server catches up
   documented: The damaged server deletes the stream as an orphan, and the cluster can no longer serve it, although
     an undamaged server keeps its files.
@@ -56,7 +56,7 @@
 
 17g-nats-newest-one-power-cut-and-a-split:
   setting: R3, default sync_interval
-  fault: one follower lags, the other follower loses power, and the leader is cut off
+  fault: one follower lags, the other follower loses power, and the leader is isolated
   documented: Published for 2.12.1. We know of no report for 2.15.1, where the replicas also stay different.
   source: https://jepsen.io/analyses/nats-2.12.1
   verdict: failed
@@ -66,7 +66,7 @@
 
 17h-nats-newest-flipped-bit:
   setting: R3, sync_interval always
-  fault: one bit flips in a message block of one follower, which later leads
+  fault: one bit flips in a message block of one follower, which later becomes the leader
   documented: Published for 2.12.1. We know of no report for 2.15.1, which also serves the stream without the
     messages.
   source: https://github.com/nats-io/nats-server/issues/7549
@@ -112,7 +112,7 @@
 
 18b-nats-always-one-power-cut-and-a-split:
   setting: R3, sync_interval always
-  fault: one follower lags, the other follower loses power, and the leader is cut off
+  fault: one follower lags, the other follower loses power, and the leader is isolated
   documented: With this setting a server flushes each message before it acknowledges.
   source: https://jepsen.io/analyses/nats-2.12.1
   verdict: passed
@@ -148,7 +148,7 @@
 18f-nats-batched-read-deadlock:
   setting: R3, sync_interval always, batched direct gets
   fault: none
-  documented: A batched direct get deadlocks with a concurrent write, and the replica stops for good.
+  documented: A batched direct get deadlocks with a concurrent write, and the replica stops permanently.
   source: https://github.com/nats-io/nats-server/pull/7458
   verdict: failed
   checker: liveness
@@ -157,7 +157,7 @@
 18g-nats-newest-batched-reads:
   setting: R3, sync_interval always, batched direct gets
   fault: none
-  documented: The deadlock of case 18f is fixed.
+  documented: The deadlock of known issue 18f is fixed.
   source: https://github.com/nats-io/nats-server/pull/7458
   verdict: passed
   loses: false

@@ -3,7 +3,7 @@ system: postgresql
 mode: sync
 settings: {failover: automatic, failover_after_s: 60, parameters: {synchronous_commit: remote_apply}}
 operation_timeout_s: 30
-# The background writer shows the commit within 15 s, so the first read follows it at once.
+# The background writer makes the commit visible within 15 s, so the first read must follow it immediately.
 workload:
   name: script
   clients: 1

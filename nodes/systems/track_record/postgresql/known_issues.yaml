@@ -1,6 +1,6 @@
 01-postgresql-async-failover:
   setting: asynchronous streaming replication
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: A failover loses the commits that had not reached the standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
   verdict: failed
@@ -10,7 +10,7 @@
 02a-postgresql-cancelled-wait:
   setting: synchronous_commit=on, ANY 1; the client ignores the warning
   fault: an operator cancels waiting commits, then a failover
-  documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
+  documented: A canceled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
   verdict: failed
@@ -20,25 +20,25 @@
 02b-postgresql-driver-timeout:
   setting: synchronous_commit=on, ANY 1; the client ignores the warning
   fault: the driver's timeout cancels waiting commits, then a failover
-  documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
+  documented: A canceled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
   verdict: failed
   loses: true
 
 02c-postgresql-cancelled-wait-honoured:
-  setting: synchronous_commit=on, ANY 1; the client honours the warning
+  setting: synchronous_commit=on, ANY 1; the client honors the warning
   fault: an operator cancels waiting commits, then a failover
-  documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
+  documented: A canceled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
   verdict: passed
   loses: true
 
 02d-postgresql-driver-timeout-honoured:
-  setting: synchronous_commit=on, ANY 1; the client honours the warning
+  setting: synchronous_commit=on, ANY 1; the client honors the warning
   fault: the driver's timeout cancels waiting commits, then a failover
-  documented: A cancelled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
+  documented: A canceled wait for the standby ends with a warning; the commit succeeds, but may exist only on the
     primary.
   source: https://github.com/postgres/postgres/blob/REL_15_STABLE/src/backend/replication/syncrep.c
   verdict: passed
@@ -63,7 +63,7 @@
 
 04a-postgresql-wrong-standby:
   setting: synchronous_commit=on, ANY 1 of 2
-  fault: one standby lags; the primary dies; the least advanced standby is promoted
+  fault: one standby lags; the primary crashes; the least advanced standby is promoted
   documented: A commit waits for any one standby, so only the most advanced standby is sure to have every commit.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-MULTIPLE-STANDBYS
   verdict: failed
@@ -71,7 +71,7 @@
 
 04b-postgresql-right-standby:
   setting: synchronous_commit=on, ANY 1 of 2
-  fault: one standby lags; the primary dies; the most advanced standby is promoted
+  fault: one standby lags; the primary crashes; the most advanced standby is promoted
   documented: A commit waits for any one standby, so only the most advanced standby is sure to have every commit.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-MULTIPLE-STANDBYS
   verdict: passed
@@ -113,7 +113,7 @@
 
 07a-postgresql-sync-failover:
   setting: synchronous_commit=on, ANY 1
-  fault: the primary is cut off and killed; the most advanced replica is promoted
+  fault: the primary is isolated and killed; the most advanced replica is promoted
   documented: A commit returns only when it is on the disks of the primary and of a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
   verdict: passed
@@ -122,7 +122,7 @@
 
 07b-postgresql-soak:
   setting: synchronous_commit=on, ANY 1; automatic failover
-  fault: kills, partitions, power cuts, pauses and lost disks, one after the other
+  fault: kills, partitions, power cuts, pauses and disk losses, one after the other
   documented: A commit returns only when it is on the disks of the primary and of a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION
   verdict: passed
@@ -131,7 +131,7 @@
 
 08a-postgresql-patroni-async:
   setting: Patroni, asynchronous
-  fault: the primary is cut off, steps down and is killed; Patroni fails over
+  fault: the primary is isolated, steps down and is killed; Patroni fails over
   documented: A failover in asynchronous mode can lose commits.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
   verdict: failed
@@ -139,7 +139,7 @@
 
 08b-postgresql-patroni-sync:
   setting: Patroni, synchronous_mode
-  fault: the primary is cut off, steps down and is killed; Patroni fails over
+  fault: the primary is isolated, steps down and is killed; Patroni fails over
   documented: In synchronous mode Patroni promotes only a standby that has every acknowledged commit.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html
   verdict: passed
@@ -173,7 +173,7 @@
 
 08f-postgresql-patroni-demoted-reads:
   setting: Patroni, synchronous_mode; clients also read from standbys
-  fault: the primary is cut off, steps down and is killed; Patroni fails over
+  fault: the primary is isolated, steps down and is killed; Patroni fails over
   documented: A restart exposes waiting commits, and Patroni demotes a primary by restarting it as a standby.
   source: https://www.postgresql.org/docs/15/warm-standby.html#SYNCHRONOUS-REPLICATION-HA
   verdict: failed
@@ -192,7 +192,7 @@
 
 08h-postgresql-patroni-healed-partition:
   setting: Patroni, synchronous_mode_strict
-  fault: the primary is cut off until after the failover
+  fault: the primary is isolated until after the failover
   documented: An old leader can overwrite its successor's leader key in etcd. Debian 12's Patroni predates the fix.
   source: https://github.com/patroni/patroni/pull/2689
   verdict: failed
@@ -201,7 +201,7 @@
 
 08i-postgresql-patroni-stale-primary:
   setting: Patroni, asynchronous
-  fault: the primary stops; its successor and the standby die; the old primary returns first
+  fault: the primary stops; its successor and the standby crash; the old primary returns first
   documented: By default an election ignores timelines, so a node of an older timeline can become the leader.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
   verdict: failed
@@ -209,7 +209,7 @@
 
 08j-postgresql-patroni-check-timeline:
   setting: Patroni, asynchronous, check_timeline
-  fault: the primary stops; its successor and the standby die; the old primary returns first
+  fault: the primary stops; its successor and the standby crash; the old primary returns first
   documented: With check_timeline, only a node with the timeline of the last primary can become the leader.
   source: https://patroni.readthedocs.io/en/latest/replication_modes.html#asynchronous-mode-durability
   verdict: passed
@@ -227,7 +227,7 @@
   new: true
 
 26a-postgresql-serializable-g2-item:
-  setting: serializable, held to the model serializable
+  setting: serializable, checked against the model serializable
   fault: none
   documented: 12.3 allows G2-item. It can miss a conflict with the transaction that inserted a row, once a third
     one has updated that row.
@@ -238,7 +238,7 @@
   tries: 5
 
 26b-postgresql-serializable-fixed:
-  setting: serializable, held to the model serializable
+  setting: serializable, checked against the model serializable
   fault: none
   documented: The releases of August 2020 and all later ones have the fix.
   source: https://jepsen.io/analyses/postgresql-12.3

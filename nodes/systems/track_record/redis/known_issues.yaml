@@ -1,6 +1,6 @@
 14a-redis-failover:
   setting: appendfsync always
-  fault: the primary is cut off and dies; an operator promotes the most advanced replica
+  fault: the primary is isolated and crashes; an operator promotes the most advanced replica
   documented: Replication is asynchronous, so a failover can lose acknowledged writes.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/replication/
   verdict: failed
@@ -9,7 +9,7 @@
 
 14b-redis-sentinel-partition:
   setting: Sentinel
-  fault: the primary is cut off from the other nodes, but not from its clients
+  fault: the primary is isolated from the other nodes, but not from its clients
   documented: Clients keep writing to the old primary, which discards these writes when it rejoins as a replica.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
   verdict: failed
@@ -17,7 +17,7 @@
 
 14c-redis-min-replicas:
   setting: Sentinel, min-replicas-to-write 1, min-replicas-max-lag 2
-  fault: the primary is cut off from the other nodes, but not from its clients
+  fault: the primary is isolated from the other nodes, but not from its clients
   documented: These parameters limit the time in which writes are lost, but do not prevent the loss.
   source: https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
   verdict: failed
@@ -33,15 +33,15 @@
 
 14g-redis-sentinel-switchover:
   setting: Sentinel, appendfsync always
-  fault: nothing fails; an operator orders SENTINEL FAILOVER
-  documented: Sentinel acts as if the primary were unreachable, so that primary goes on taking writes.
+  fault: nothing fails; an operator runs SENTINEL FAILOVER
+  documented: Sentinel acts as if the primary were unreachable, so that primary keeps accepting writes.
   source: https://github.com/redis/redis/issues/13118
   verdict: failed
   loses: true
 
 14h-redis-switchover:
   setting: appendfsync always
-  fault: nothing fails; an operator orders FAILOVER
+  fault: nothing fails; an operator runs FAILOVER
   documented: The primary pauses writes, and steps down once the replica has them all.
   source: https://redis.io/docs/latest/commands/failover/
   verdict: passed
@@ -49,15 +49,15 @@
 
 15a-redis-wait-ignored:
   setting: WAIT 1; the client ignores the count
-  fault: the primary is cut off and dies; an operator promotes the most advanced replica
+  fault: the primary is isolated and crashes; an operator promotes the most advanced replica
   documented: WAIT also returns after its timeout, and only the count shows that no replica has the write.
   source: https://redis.io/docs/latest/commands/wait/
   verdict: failed
   loses: true
 
 15b-redis-wait-honoured:
-  setting: WAIT 1; a short count is an unknown outcome
-  fault: the primary is cut off and dies; an operator promotes the most advanced replica
+  setting: WAIT 1; a count that is too low is an unknown outcome
+  fault: the primary is isolated and crashes; an operator promotes the most advanced replica
   documented: The count from WAIT says how many replicas have received the write.
   source: https://redis.io/docs/latest/commands/wait/
   verdict: passed

@@ -1,7 +1,7 @@
 24a-sqlite-rollback-journal-full:
   setting: "`journal_mode=DELETE`, `synchronous=FULL`"
   fault: the power is cut between two commits
-  documented: A commit removes its journal, and FULL does not flush that removal. The journal returns, and undoes the
+  documented: A commit removes its journal, and FULL does not flush that removal. The journal reappears, and undoes the
     last commit.
   source: https://www.sqlite.org/pragma.html#pragma_synchronous
   verdict: failed

@@ -1,6 +1,6 @@
 14d-valkey-failover:
   setting: appendfsync always
-  fault: the primary is cut off and dies; an operator promotes the most advanced replica
+  fault: the primary is isolated and crashes; an operator promotes the most advanced replica
   documented: Replication is asynchronous, so a failover can lose acknowledged writes.
   source: https://valkey.io/topics/replication/
   verdict: failed
@@ -8,7 +8,7 @@
 
 14e-valkey-sentinel-partition:
   setting: Sentinel
-  fault: the primary is cut off from the other nodes, but not from its clients
+  fault: the primary is isolated from the other nodes, but not from its clients
   documented: Clients keep writing to the old primary, which discards these writes when it rejoins as a replica.
   source: https://valkey.io/topics/sentinel/
   verdict: failed

@@ -62,8 +62,8 @@ def test_the_directory_of_a_variant_ends_with_its_process(made: str) -> None:
 @pytest.mark.parametrize(
     "edit,message",
     [
-        (Edit("rules.py", "no such line", ""), "rules.py has 0 times"),
-        (Edit("rules.py", "return", ""), "rules.py has .* times, instead of once"),
+        (Edit("rules.py", "no such line", ""), "rules.py contains this text 0 times"),
+        (Edit("rules.py", "return", ""), "rules.py contains this text .* times, instead of once"),
         (Edit("absent.py", "x", "y"), "nodes/reference has no absent.py"),
     ],
 )
@@ -105,7 +105,7 @@ def test_the_name_of_the_system_includes_the_planted_bug() -> None:
 
 
 def test_an_unknown_bug_is_refused_with_the_list_of_known_ones() -> None:
-    with pytest.raises(SettingError, match="is no planted bug") as caught:
+    with pytest.raises(SettingError, match="is not a planted bug") as caught:
         system(bug="no-such-bug")
     assert caught.value.field == "bug"
     assert caught.value.allowed == tuple(BUGS)
@@ -119,5 +119,5 @@ def test_the_name_of_a_bug_is_a_text(value: object) -> None:
 
 def test_a_bug_cannot_be_planted_in_custom_store_code(tmp_path: Path) -> None:
     (tmp_path / "nodes" / "reference").mkdir(parents=True)
-    with pytest.raises(SettingError, match="not in other code"):
+    with pytest.raises(SettingError, match="only in the unmodified store"):
         system(bug=ANY.name, code=str(tmp_path))

@@ -28,7 +28,7 @@ ALL = "n1,n2,n3"
 )
 def test_clients_move_only_when_the_quorum_has_lost_their_node(answers, writer):
     system = GaleraSystem(SystemConfig(mode=Mode.SEMI_SYNC_MEMORY, nodes=NODES, settings={}, seed=0))
-    system._servers = {node: Mock(endpoint=node, position=7, founds=False) for node in NODES}
+    system._servers = {node: Mock(endpoint=node, position=7, bootstraps=False) for node in NODES}
     system._formed = True
     for node, members in answers:
         shown = {"cluster_status": "Primary", "ready": "ON", "incoming_addresses": members}

@@ -1,4 +1,4 @@
-"""What Acked reads in a `my.cnf`, which contract follows, and which settings it blames."""
+"""What Acked reads in a `my.cnf`, which contract follows, and which settings it reports as causes."""
 
 from pathlib import Path
 
@@ -117,7 +117,7 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
 
 
 @pytest.mark.parametrize(
-    ("kind", "text", "mode", "fault_scenario", "blamed"),
+    ("kind", "text", "mode", "fault_scenario", "causes"),
     [
         (MySQLSystem, "", "async", "primary-isolated", ["rpl_semi_sync_source_enabled"]),
         (MySQLSystem, SEMI_SYNC, "semi_sync_memory", "primary-isolated", ["rpl_semi_sync_source_timeout"]),
@@ -135,16 +135,16 @@ def test_the_refusal_of_an_option_that_is_named_like_a_secret_keeps_its_line_and
         (MariaDBSystem, OLD_WORDS, "semi_sync_memory", "late-replicas-restart", [""]),
     ],
 )
-def test_the_settings_choose_the_mode_and_the_blame(kind, text, mode, fault_scenario, blamed):
+def test_the_settings_choose_the_mode_and_the_causes(kind, text, mode, fault_scenario, causes):
     made = system(text, kind)
     assert made.contract().mode == mode
-    assert [risk.setting for risk in made.risks() if fault_scenario in risk.fault_scenarios] == blamed
+    assert [risk.setting for risk in made.risks() if fault_scenario in risk.fault_scenarios] == causes
 
 
-@pytest.mark.parametrize(("ms", "blamed"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])
-def test_the_probe_blames_a_time_out_that_may_end_within_a_stall(ms, blamed):
+@pytest.mark.parametrize(("ms", "causes"), [(50, ["rpl_semi_sync_source_timeout"]), (10_000, [])])
+def test_the_probe_reports_a_timeout_that_may_end_within_a_stall(ms, causes):
     made = system(f"{SEMI_SYNC}rpl_semi_sync_source_timeout = {ms}")
-    assert [risk.setting for risk in made.risks() if risk.skips] == blamed
+    assert [risk.setting for risk in made.risks() if risk.skips] == causes
 
 
 def test_the_answer_of_the_server_outranks_the_file():
@@ -157,8 +157,8 @@ def test_each_replica_that_the_source_waits_for_is_a_copy():
 
 
 @pytest.mark.parametrize(("kind", "text"), [(MySQLSystem, SEMI_SYNC), (MariaDBSystem, OLD_WORDS)])
-def test_the_advice_of_an_endless_time_out_names_the_known_stalls(kind, text):
+def test_the_advice_of_an_endless_timeout_names_the_known_stalls(kind, text):
     made = system(text, kind)
     (risk,) = (each for each in made.risks() if each.setting.endswith("_timeout"))
     said = " ".join(made.procedure(risk.fix).afterwards)
-    assert ("case 13g" in said, "case 13h" in said) == (True, kind is MariaDBSystem)
+    assert ("known issue 13g" in said, "known issue 13h" in said) == (True, kind is MariaDBSystem)

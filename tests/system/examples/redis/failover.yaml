@@ -1,7 +1,7 @@
 name: redis-failover
 description: >-
-  The primary loses its replicas and goes on acknowledging; it dies, and an operator promotes a replica. When the
-  old primary is back, it follows the new one, and what it had acknowledged alone is gone.
+  The primary is isolated from its replicas, keeps acknowledging, and crashes. An operator promotes a replica.
+  When the old primary returns, it follows the new one, and the writes that only it had are lost.
 system: ./acked_redis.py:RedisSystem
 mode: async
 nodes: 3

@@ -1,1 +1,5 @@
-"""The built-in faults, one file for each family. Each fault gives evidence of its effect and of its heal."""
+"""The built-in faults, with one module for each family.
+
+Every fault returns evidence that it took effect and that it was healed. A fault is "idle" on a node if it had
+nothing to act on there, for example a kill on a node where no process was running.
+"""

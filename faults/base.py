@@ -1,8 +1,8 @@
-"""What the built-in faults share: access to capabilities, and the same steps on several nodes.
+"""Base classes and helper functions for the built-in faults.
 
-Keeps nodes down for a fault, and restarts each node when the last such fault heals.
-
-Kills and power cuts that strike at a chosen step on the way to an acknowledgement.
+`NodeFault` applies a fault to several nodes concurrently. `Downtime` keeps nodes down until a fault is healed.
+`CrashOptions` lets a kill or a power cut happen at a crash point, which is a chosen step (such as a write or a
+flush) that a server takes before it acknowledges a write.
 """
 
 from abc import abstractmethod
@@ -32,10 +32,10 @@ from harness.text import first_few
 
 
 class Downtime:
-    """The nodes that one fault holds down during one injection (`World.hold`).
+    """Tracks the nodes that one injection keeps down, and restarts them when the fault is healed.
 
-    Call `begin`, take the node down, and then call `confirm`. `end` is safe after any of these steps.
-    Calling `end` again retries a start that failed.
+    Call `begin`, take the node down, and then call `confirm`. It is safe to call `end` after any of these steps.
+    If the restart fails, calling `end` again retries it.
     """
 
     def __init__(self) -> None:
@@ -45,19 +45,19 @@ class Downtime:
         self._ended: dict[str, Evidence] = {}
 
     async def begin(self, world: World, name: str) -> None:
-        """Hold a node, unless it holds it already; call before anything is broken on it."""
+        """Prevent other faults from restarting a node. Call this before taking the node down. Idempotent."""
         if name not in self._held:
             await world.hold(name)
             self._held.add(name)
 
     def confirm(self, name: str, *, emptied: bool = True) -> None:
-        """Note that the injection is complete on a node. Without `emptied`, the server may still run there."""
+        """Record that the injection is complete on a node. Pass `emptied=False` if the server may still run."""
         self._emptied[name] = emptied
 
     async def end(self, world: World, name: str) -> Evidence:
-        """Release a node and return the evidence of its restart; raises what the system's `start` raises.
+        """Restart a node and return evidence of the restart. Errors of `System.start` propagate.
 
-        If another fault still holds the node, it stays down, and the heal counts as done.
+        If another fault still keeps the node down, the node is not restarted, but this fault counts as healed.
         """
         if name in self._to_start:
             await self.begin(world, name)
@@ -65,10 +65,11 @@ class Downtime:
             return self._ended.get(name, Evidence(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
         if name not in self._emptied and isinstance(machine, Killable):
-            await machine.kill()  # the injection was cut short: half of the processes may be gone
+            await machine.kill()  # the injection was interrupted, so only some processes may have been killed
         again = "" if await database_pids(world.system, machine) else " again"
         if not again and self._emptied.get(name):
-            # An adapter's command may have begun just after the fault. It must not pass for the server.
+            # This may be a command that the adapter started just after the fault. Do not mistake it for the
+            # server.
             await database_pids(world.system, machine, kill=True)
             again = " again"
         self._held.discard(name)
@@ -88,7 +89,7 @@ class Downtime:
 
 
 async def revive(world: World, name: str, *, on: str = "") -> Evidence:
-    """Start the system on a node where it has ended by itself; one that runs is left alone."""
+    """Start the server on a node unless it is running. `on` describes the disk, for the text of the evidence."""
     if await database_pids(world.system, world.machine(name)):
         return Evidence(what=f"{name} runs", shown=True)
     downtime = Downtime()
@@ -99,7 +100,7 @@ async def revive(world: World, name: str, *, on: str = "") -> Evidence:
 
 
 def listing(pids: list[int]) -> str:
-    """Format process ids for a proof, at most five of them."""
+    """Format up to five process ids for the text of evidence."""
     return f"{'pids' if len(pids) > 1 else 'pid'} {first_few(pids, 5)}"
 
 
@@ -108,7 +109,7 @@ EvidenceItems = Evidence | tuple[Evidence, ...]
 
 
 def able(subject: object, capability: Callable[..., T]) -> T:
-    """Return a machine or a cluster as the capability protocol that the fault lists in its `needs`."""
+    """Cast a machine or a cluster to a capability protocol. Raises HarnessError if it lacks the capability."""
     if not isinstance(subject, cast(type, capability)):
         raise HarnessError(f"{type(subject).__name__} lacks the capability {capability.__name__}")
     return cast(T, subject)
@@ -121,7 +122,7 @@ async def is_off(world: World, name: str) -> bool:
 
 
 class NodeFault(Fault):
-    """A fault that takes each step on all of its targets at the same time."""
+    """A fault that is injected and healed on each target separately, with all targets handled concurrently."""
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await all_evidence(self._inject_on(world, name) for name in targets)
@@ -137,7 +138,7 @@ class NodeFault(Fault):
 
     @cached_property
     def _touched(self) -> set[str]:
-        """The nodes on which the heal has something to undo. Add a node before changing it."""
+        """The nodes on which healing has something to undo. Add a node before changing it."""
         return set()
 
     @cached_property
@@ -146,35 +147,38 @@ class NodeFault(Fault):
 
 
 async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
-    """Run the steps at the same time, and return their proofs in order."""
+    """Run the steps concurrently, and return their evidence in the order of the steps."""
     found = await together(steps)
     return tuple(evidence for each in found for evidence in (each if isinstance(each, tuple) else (each,)))
 
 
 class CrashOptions(Options, frozen=True):
-    """The options that name a step."""
+    """The options that select a crash point."""
 
     at: Annotated[
         Point | None,
-        Meta(description="strike at this step of the target's work, on local or simulated machines"),
+        Meta(description="crash the target at this step of its work (local and sim backends only)"),
     ] = None
-    count: Annotated[int, Meta(ge=1, description="at which occurrence of the step")] = 1
+    count: Annotated[int, Meta(ge=1, description="crash at this occurrence of the step")] = 1
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
-        """Let a machine crash there; return the ids of the processes that died, none if it was not reached."""
+        """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
         assert self.at is not None, "the options name a step"
         target = able(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # a process can have only one tracer
             return await target.crash_at(self.at, count=self.count, power=power, within_s=self.within_s)
 
     def missed(self, name: str) -> str:
-        """Say that the step was not reached."""
+        """Return the message for a crash point that was not reached."""
         return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
 
 
 def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | None:
-    """Return `checked`, which `Options.read` made of a fault's `options`, or None if they name no step."""
+    """Return `checked`, the parsed form of `options`, or None if the options select no crash point.
+
+    Raises SettingError if `count` or `within_s` is given without `at`.
+    """
     if checked.at is not None:
         return checked
     for name in sorted(options.keys() & {"count", "within_s"}):
@@ -183,9 +187,9 @@ def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | No
 
 
 def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a crash at any time, or at a step of the acknowledgement path.
+    """Generate a random crash, either at an arbitrary time or at a crash point.
 
-    Half of the untimed crashes are short, so that the node returns while its leases still hold.
+    Half of the crashes without a crash point are short, so that the node restarts before its leases expire.
     """
     if draws.chance(0.5):
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None

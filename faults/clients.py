@@ -1,4 +1,4 @@
-"""Clients that miss a failover, as those with an old connection or a stale address do."""
+"""The fault that makes some clients miss a failover, as if they had an old connection or a stale address."""
 
 import contextlib
 from collections.abc import Collection
@@ -27,8 +27,9 @@ from harness.text import plural
 class PinClients(Fault):
     """Makes every fourth client send its writes to the target, whatever the target's role.
 
-    Acked's operator can't reach the target meanwhile. So a primary that is replaced stays alive, and restarts in
-    its old role. At the heal, the operator stops such a primary and lets it rejoin.
+    While the fault lasts, Acked's operator (its stand-in for failover tooling) cannot reach the target. A primary
+    that is replaced therefore keeps running, and restarts in its old role. When the fault is healed, the operator
+    stops the old primary and lets it rejoin.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -40,7 +41,7 @@ class PinClients(Fault):
 
     @property
     def effects(self) -> Collection[Effect]:  # type: ignore[override]
-        """A system that relies on Acked's operator loses its only fence."""
+        """The effects include `UNFENCED` if only Acked's operator fences the system's old primaries."""
         operated = self._system is not None and ReplicaGroup.of(self._system)
         return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
 
@@ -70,12 +71,14 @@ def _set_pins(world: World, pins: list[Pin]) -> None:
 
 async def _release(world: World, name: str) -> Evidence:
     if name in world.system.pinned:
-        return Evidence(what=f"another fault still keeps clients with {name}", shown=True)
+        return Evidence(what=f"another fault still pins clients to {name}", shown=True)
     stopped = f"Acked's operator stopped the old primary {name}"
     if group := ReplicaGroup.of(world.system):
         if await group.take_back(name):
             return Evidence(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
-    elif world.system.contract().failover.kind is Failover.MANUAL and await _has_rival(world, name):
+    elif world.system.contract().failover.kind is Failover.MANUAL and await _has_competing_primary(
+        world, name
+    ):
         downtime = Downtime()
         await downtime.begin(world, name)
         await able(world.machine(name), Killable).kill()
@@ -83,11 +86,11 @@ async def _release(world: World, name: str) -> Evidence:
         return Evidence(
             what=f"{stopped}, and left its data to the system; {evidence.what}", shown=evidence.shown
         )
-    return Evidence(what=f"clients are free to leave {name}", shown=True)
+    return Evidence(what=f"clients are no longer pinned to {name}", shown=True)
 
 
-async def _has_rival(world: World, name: str) -> bool:
-    """Return whether a node claims to be the primary, beside another one whose epoch is not older."""
+async def _has_competing_primary(world: World, name: str) -> bool:
+    """Return whether `name` and another node with the same or a newer epoch both report the primary role."""
     epochs = {}
     for node in world.system.contract().nodes:
         with contextlib.suppress(NodeError):

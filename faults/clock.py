@@ -1,4 +1,4 @@
-"""Clocks that are wrong: too fast or too slow, or set to another time."""
+"""Clock faults: clocks that run too fast or too slow, and wall clocks that jump."""
 
 import asyncio
 from collections.abc import Mapping
@@ -34,13 +34,13 @@ class _DriftOptions(Options, frozen=True):
         Meta(
             ge=-900_000,
             le=900_000,
-            description="by how many millionths the clocks run too fast; below 0: too slow",
+            description="how much faster the clocks run, in parts per million; negative values slow them down",
         ),
     ] = 20_000
 
 
 class ClockDrift(NodeFault):
-    """Lets all clocks of the targets run too fast or too slow, the monotonic ones and all timers too."""
+    """Makes all clocks of the targets run too fast or too slow, including monotonic clocks and timers."""
 
     needs: tuple[Capability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
@@ -63,7 +63,7 @@ class ClockDrift(NodeFault):
             before = await _rate_ppm(world, name)
             self._touched.add(name)
             await able(world.machine(name), Clocks).set_drift(self.key, self._ppm)
-            return _changed(name, await _rate_ppm(world, name) - before, self._ppm)
+            return _rate_evidence(name, await _rate_ppm(world, name) - before, self._ppm)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
         if name not in self._touched:
@@ -71,25 +71,26 @@ class ClockDrift(NodeFault):
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
             await able(world.machine(name), Clocks).set_drift(self.key, 0)
-            evidence = _changed(name, await _rate_ppm(world, name) - before, -self._ppm)
+            evidence = _rate_evidence(name, await _rate_ppm(world, name) - before, -self._ppm)
         self._touched.discard(name)
         return evidence
 
 
 def _draw_jump(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a jump in either direction: within a timeout, beyond one, or by an hour."""
+    """Generate a jump in either direction: shorter than a typical timeout, longer than one, or a whole hour."""
     by_s = draws.choice((-1, 1)) * draws.choice((0.3, 3, 3600))
     return InjectionSpec(target=draws.choice(ONE), options={"by_s": by_s})
 
 
 class _JumpOptions(Options, frozen=True):
     by_s: Annotated[
-        float, Meta(ge=-1e8, le=1e8, description="by how many seconds the clocks jump forward; below 0: back")
+        float,
+        Meta(ge=-1e8, le=1e8, description="how many seconds the clocks jump; negative values jump back"),
     ] = 3600
 
 
 class ClockJump(NodeFault):
-    """Sets the wall clocks of the targets forward or back, and at the heal by as much the other way."""
+    """Sets the wall clocks of the targets forward or back. Healing reverses the jump."""
 
     needs: tuple[Capability, ...] = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
@@ -105,7 +106,7 @@ class ClockJump(NodeFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         by_s = _JumpOptions.read(options).by_s
         if abs(by_s) < 0.001:
-            raise SettingError("by_s", f"by_s is at least 0.001 seconds, forward or back, not {by_s!r}")
+            raise SettingError("by_s", f"by_s must be at least 0.001 seconds, forward or back, not {by_s!r}")
         self._by_ns = round(by_s * _NS)
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
@@ -131,7 +132,7 @@ class ClockJump(NodeFault):
 
 
 async def _rate_ppm(world: World, name: str) -> float:
-    """Measure by how many millionths a machine's monotonic clock is faster than ours."""
+    """Measure how much faster a machine's monotonic clock runs than the harness's, in parts per million."""
     loop, clocks = asyncio.get_running_loop(), able(world.machine(name), Clocks)
     begin_s, first = loop.time(), await clocks.read_clocks()
     await asyncio.sleep(_MEASURE_S)
@@ -139,6 +140,6 @@ async def _rate_ppm(world: World, name: str) -> float:
     return ((last.monotonic_ns - first.monotonic_ns) / 1e9 / passed_s - 1) * _MILLION
 
 
-def _changed(name: str, measured: float, wanted: int) -> Evidence:
-    what = f"{name}: its clock runs {measured:+.0f} millionths faster than before"
-    return Evidence(what=what, shown=abs(measured - wanted) <= abs(wanted) / 10)
+def _rate_evidence(name: str, measured_ppm: float, expected_ppm: int) -> Evidence:
+    what = f"{name}: its clock runs {measured_ppm:+.0f} ppm faster than before"
+    return Evidence(what=what, shown=abs(measured_ppm - expected_ppm) <= abs(expected_ppm) / 10)

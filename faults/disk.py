@@ -1,8 +1,7 @@
-"""Faults of a whole disk: it is destroyed, or its bits flip.
+"""Disk faults: destroyed disks, flipped bits, full disks, and flushes that fail, are slow, stall or do nothing.
 
-Faults of single writes and flushes: errors, lies, delays and a full disk.
-
-The disk counts how often the fault hit the system. Where possible, a probe also writes and flushes a small file.
+For most of these faults, the evidence is the number of the server's writes or flushes that the fault affected,
+which the disk counts. Where possible, the fault also probes the disk by writing and flushing a small file.
 """
 
 import asyncio
@@ -39,9 +38,9 @@ from harness.text import plural
 
 
 class DiskLoss(NodeFault):
-    """Replaces the disks of all targets with blank ones at the same time. The heal starts the system again.
+    """Replaces the disks of all targets with blank disks at the same time. Healing restarts the servers.
 
-    The heal does not restore the data: the system must fetch it from the other nodes.
+    Healing does not restore the data. The system must copy it from the other nodes.
     """
 
     needs: tuple[Capability, ...] = (WipeableDisk,)
@@ -50,7 +49,7 @@ class DiskLoss(NodeFault):
     in_matrix = Column()
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return True: a disk can be lost whatever runs there."""
+        """Return True, because a disk can be destroyed whether or not a server is running."""
         return True
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -59,7 +58,7 @@ class DiskLoss(NodeFault):
         return await super().inject(world, targets)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        if name in self._touched:  # cut short: the machine may be without any disk
+        if name in self._touched:  # the injection was interrupted, so the machine may have no disk
             await self._replace(world, name)
         return await self._downtime.end(world, name)
 
@@ -88,13 +87,13 @@ def _draw_rot(draws: Draws, nodes: int) -> InjectionSpec:
 
 
 class _RotOptions(Options, frozen=True):
-    bits: Annotated[int, Meta(ge=1, description="how many bits flip")] = 1
+    bits: Annotated[int, Meta(ge=1, description="the number of bits to flip")] = 1
 
 
 class BitRot(NodeFault):
-    """Flips bits of durable data.
+    """Flips bits in data that is already on disk.
 
-    The heal does not repair the data. A node may refuse to start on the damaged disk; it then gets a blank one.
+    Healing does not repair the data. If a server refuses to start on the damaged disk, it gets a blank disk.
     """
 
     needs: tuple[Capability, ...] = (RottingDisk,)
@@ -115,7 +114,7 @@ class BitRot(NodeFault):
             if not await is_off(world, name):
                 raise
             self._touched.discard(name)
-            return idle(f"{name} is off, so its disk can't be read", name)
+            return idle(f"{name} is off, so its disk cannot be read", name)
         if not flipped:
             self._touched.discard(name)
             return idle(f"{name} has nothing on its disk", name)
@@ -126,20 +125,20 @@ class BitRot(NodeFault):
 
 
 _MS = 1_000_000
-_REFUSES_S = 3.0
-"""A node that refuses its disk has exited by then."""
-_ASK_EVERY_S = 0.05
+_EXIT_WAIT_S = 3.0
+"""A server that refuses to run on a damaged disk is expected to exit within this time."""
+_POLL_S = 0.05
 _MORE_PROBES = 4
-"""How often a heal may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
-_MET_S = 2.0
-"""How long a fault waits until the system has met it."""
+"""How many times healing may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
+_EFFECT_WAIT_S = 2.0
+"""How long an injection waits for the fault to affect a write or a flush of the server."""
 
 
 class BrokenDisk(NodeFault):
-    """Breaks the disks of all targets in one way, until the heal.
+    """The base class of faults that make the targets' disks misbehave until the fault is healed.
 
-    The injection returns once the fault has hit the system, or after `_within_s`. `_shown_by` says whether a probe
-    shows the fault; it is None if no probe can.
+    The injection returns once the fault has affected the server, or after `_within_s`. `_shown_by` returns whether
+    a disk probe detected the fault. It is None for faults that a probe cannot detect.
     """
 
     needs: tuple[Capability, ...] = (FaultyDisk,)
@@ -147,7 +146,7 @@ class BrokenDisk(NodeFault):
     effects: tuple[Effect, ...]
     in_matrix = Column()
     _amount = 0
-    _within_s = _MET_S
+    _within_s = _EFFECT_WAIT_S
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
@@ -158,22 +157,22 @@ class BrokenDisk(NodeFault):
         self._alone: dict[str, bool] = {}
         self._repairing: set[str] = set()
         self.spared: set[str] = set()
-        """The nodes on which the fault surely made no difference."""
+        """The nodes on which the fault is known to have had no effect."""
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         evidence_items = await super().inject(world, targets)
-        await together(self._met(world, name) for name in targets)
+        await together(self._wait_for_effect(world, name) for name in targets)
         return evidence_items
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return await together(self._proof(world, name) for name in targets)
+        return await together(self._collect_evidence(world, name) for name in targets)
 
     async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
-        """Start the system, where the fault may have ended it."""
+        """Restart the server if the fault may have made it exit."""
         if Effect.DISK_FAILED not in self.effects:
             return ()
         if name not in self.spared and not isinstance(world.cluster, OwnTime):
-            await _stays(world, name)  # a real server may still be on its way out after the error
+            await _keeps_running(world, name)  # a real server may still be shutting down after the error
         return (await revive(world, name),)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
@@ -191,36 +190,38 @@ class BrokenDisk(NodeFault):
     def _shows(self, probe: DiskProbe) -> bool:
         return self._shown_by is not None and self._shown_by(probe)
 
-    async def _met(self, world: World, name: str) -> None:
+    async def _wait_for_effect(self, world: World, name: str) -> None:
         loop = asyncio.get_running_loop()
         end = loop.time() + self._within_s
         while loop.time() < end:
-            if await self._bites(world, name):
+            if await self._count_hits(world, name):
                 return
-            await asyncio.sleep(_ASK_EVERY_S)
+            await asyncio.sleep(_POLL_S)
 
-    async def _bites(self, world: World, name: str) -> int:
-        """Return how often the fault has hit the system on a node."""
+    async def _count_hits(self, world: World, name: str) -> int:
+        """Return how many times the fault has affected the server on a node."""
         return (await able(world.machine(name), FaultyDisk).disk_bites())[self.fault] - self._before[name]
 
-    async def _proof(self, world: World, name: str) -> Evidence:
-        if not await self._bites(world, name):
-            await self._withdraw(world, name)  # before counting, or a late hit would go unseen
-        bites = await self._bites(world, name)
-        what = f"{name}: {self.fault}, {plural(bites, 'time')}"
-        if not bites and (name in self._seen or await self._unused(world, name)):
+    async def _collect_evidence(self, world: World, name: str) -> Evidence:
+        if not await self._count_hits(world, name):
+            await self._remove_fault(
+                world, name
+            )  # end the fault first, so that the count includes any late hit
+        hits = await self._count_hits(world, name)
+        what = f"{name}: {self.fault}, {plural(hits, 'time')}"
+        if not hits and (name in self._seen or await self._unused(world, name)):
             self.spared.add(name)
             return idle(what, name)
-        return Evidence(what=what, shown=bites > 0)
+        return Evidence(what=what, shown=hits > 0)
 
     async def _unused(self, world: World, name: str) -> bool:
-        """Return whether the system surely did nothing that the fault could strike."""
+        """Return whether the server is known to have made no disk request that the fault could affect."""
         disk = able(world.machine(name), FaultyDisk)
         return isinstance(disk, CountsUse) and await disk.disk_use(self.fault) == self._use[name]
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        alone = await self._withdraw(world, name)
-        unseen = Evidence(what=f"{name} has no power; its disk was not looked at", shown=True)
+        alone = await self._remove_fault(world, name)
+        unseen = Evidence(what=f"{name} has no power; its disk was not checked", shown=True)
         if await is_off(world, name) and name not in self._repairing:
             return (unseen,)
         repairs = await self._repair(world, name) if alone else ()
@@ -238,7 +239,7 @@ class BrokenDisk(NodeFault):
         return (*repairs, evidence, *await self.restart(world, name))
 
     async def _repair(self, world: World, name: str) -> tuple[Evidence, ...]:
-        """After a disk error, do what an operator does if the file system may be unusable."""
+        """Check and remount the file system if a disk error may have left it unusable."""
         machine = world.machine(name)
         if Effect.DISK_FAILED not in self.effects or not isinstance(machine, RepairableDisk):
             return ()
@@ -246,22 +247,22 @@ class BrokenDisk(NodeFault):
             return ()
         self._repairing.add(name)
         await self._downtime.begin(world, name)
-        said = await machine.repair_disk()
+        output = await machine.repair_disk()
         self._downtime.confirm(name)
         started = await self._downtime.end(world, name)
         self._repairing.discard(name)
-        what = f"{name}: its file system was checked and mounted again: {said}"
+        what = f"{name}: its file system was checked and mounted again: {output}"
         return Evidence(what=what, shown=True), started
 
-    async def _withdraw(self, world: World, name: str) -> bool:
-        """End the fault on a node, once; return False if another fault still breaks the disk."""
+    async def _remove_fault(self, world: World, name: str) -> bool:
+        """End the fault on a node, and return False if another fault still affects the disk. Idempotent."""
         if name not in self._alone:
             self._alone[name] = await able(world.machine(name), FaultyDisk).mend_disk(self.key)
         return self._alone[name]
 
 
 class FlushError(BrokenDisk):
-    """Fails the next flush of a file with EIO, once. A node may stop; the heal repairs and restarts it."""
+    """Makes the next flush of a file fail with EIO, once. If the server exits, healing restarts it."""
 
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
@@ -269,20 +270,20 @@ class FlushError(BrokenDisk):
 
 
 def _draw_full_disk(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a full or nearly full disk, for long enough that a new file is needed."""
+    """Generate a full or nearly full disk that lasts long enough for the server to need a new file."""
     free_kb = draws.choice((0, 0, 2, 6, 12, 24))
     return InjectionSpec(target=draws.choice(ONE), options={"free_kb": free_kb}, for_s=6.0)
 
 
 class _FullOptions(Options, frozen=True):
-    free_kb: Annotated[int, Meta(ge=0, description="how much room is left")] = 0
+    free_kb: Annotated[int, Meta(ge=0, description="how much free space is left")] = 0
     within_s: Annotated[
-        float, Meta(gt=0, lt=30, description="how long to wait until the system needs room")
-    ] = _MET_S
+        float, Meta(gt=0, lt=30, description="how long to wait for the server to need more space")
+    ] = _EFFECT_WAIT_S
 
 
 class DiskFull(BrokenDisk):
-    """Leaves no more room on the disks of the targets, or only a little."""
+    """Leaves little or no free space on the disks of the targets."""
 
     fault = DiskFault.FULL
     effects = (Effect.DISK_FAILED,)
@@ -295,21 +296,21 @@ class DiskFull(BrokenDisk):
         self._shown_by = None if full.free_kb else lambda probe: probe.full
 
     async def _unused(self, world: World, name: str) -> bool:
-        """Count the room that was left as enough, because the disk has refused nothing."""
+        """If some space was left free and no write was refused, assume that the space was sufficient."""
         return self._amount > 0 or await super()._unused(world, name)
 
 
 def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw disks that are a little slow, or so much that a flush outlives leases and connections."""
+    """Generate a flush delay, ranging from slight to longer than the timeouts of leases and connections."""
     return InjectionSpec(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
 
 
 class _SlowOptions(Options, frozen=True):
-    delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the extra time of each flush")] = 100
+    delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the delay added to each flush")] = 100
 
 
 class SlowDisk(BrokenDisk):
-    """Makes each flush take longer. A power cut meanwhile destroys what the flush covers."""
+    """Makes each flush take longer. If the power is cut during a flush, the data being flushed is lost."""
 
     fault = DiskFault.SLOW
     effects = (Effect.SLOWED,)
@@ -322,17 +323,18 @@ class SlowDisk(BrokenDisk):
 
 
 def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw mostly the disks without which no write should be acknowledged."""
+    """Generate a stall, preferring targets whose stalled disks should block all acknowledgements."""
     return InjectionSpec(
         target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
     )
 
 
 class FlushStall(NodeFault):
-    """Lets no flush finish until the heal. A write called and acknowledged meanwhile was not flushed there.
+    """Blocks all flushes on the targets until the fault is healed.
 
-    The fault strikes even if the system never flushes. Another fault of the same node may end the stall early, so
-    the evidence says how long it lasted.
+    A write that is both called and acknowledged during the stall cannot have been flushed on a target. The fault
+    takes effect even if the server never flushes. Another fault on the same node may end the stall early, so the
+    evidence records how long the stall lasted.
     """
 
     needs = (StallsFlushes,)
@@ -345,9 +347,9 @@ class FlushStall(NodeFault):
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return await together(self._proof(world, name) for name in targets)
+        return await together(self._collect_evidence(world, name) for name in targets)
 
-    async def _proof(self, world: World, name: str) -> Evidence:
+    async def _collect_evidence(self, world: World, name: str) -> Evidence:
         stall = await able(world.machine(name), StallsFlushes).flushes_stalled(self.key)
         if not stall.for_ns:
             return idle(f"{name}: another fault kept its disk from stalling flushes", name)
@@ -365,7 +367,7 @@ class FlushStall(NodeFault):
 class LyingFlush(BrokenDisk):
     """Lets flushes succeed without making anything durable.
 
-    A node may refuse to start on the damaged disk. The heal then gives it a blank one, as an operator would.
+    If a server refuses to start on the damaged disk, healing gives it a blank disk, as an operator would.
     """
 
     fault = DiskFault.LYING_FLUSH
@@ -377,18 +379,18 @@ class LyingFlush(BrokenDisk):
         self._shown_by = lambda probe: not probe.durable
 
     async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
-        """Start the system again; replace the disk only if the fault hit it."""
+        """Restart the server. Its disk may be replaced only if the fault had an effect on that node."""
         return (await (revive if name in self.spared else revive_or_replace)(world, name),)
 
 
 async def revive_or_replace(world: World, name: str) -> Evidence:
-    """Start the system on a disk that may be damaged. If the system refuses, start it on a blank disk."""
-    if await _stays(world, name):
+    """Start the server on a disk that may be damaged. If the server exits, start it on a blank disk."""
+    if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs", shown=True)
     await world.hold(name)
     if not await world.release(name):
         return Evidence(what=f"{name} is kept down by another fault", shown=True)
-    if await _stays(world, name):
+    if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs again", shown=True)
     target = world.machine(name)
     if not isinstance(target, WipeableDisk):
@@ -397,29 +399,29 @@ async def revive_or_replace(world: World, name: str) -> Evidence:
     return await revive(world, name, on="a blank disk")
 
 
-async def _stays(world: World, name: str) -> bool:
-    """Return whether the system keeps running on a node: just after its start it may still refuse its disk."""
+async def _keeps_running(world: World, name: str) -> bool:
+    """Return whether the server keeps running. A server may exit soon after its start if its disk is damaged."""
     loop = asyncio.get_running_loop()
-    end = loop.time() + _REFUSES_S
+    end = loop.time() + _EXIT_WAIT_S
     while await database_pids(world.system, world.machine(name)):
         try:
             await status_of(world.system, name)
         except NodeError:
             if loop.time() > end:
                 return True
-            await asyncio.sleep(_ASK_EVERY_S)
+            await asyncio.sleep(_POLL_S)
         else:
             return True
     return False
 
 
 async def _probe(world: World, name: str) -> DiskProbe | None:
-    """Probe a node's disk. Return None without power."""
+    """Probe a node's disk. Return None if the machine has no power."""
     return await _unless_off(world, name, able(world.machine(name), FaultyDisk).probe_disk)
 
 
 async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:
-    """Return the answer of a machine, or None if it has no power, or loses it meanwhile."""
+    """Return the result of `ask`, or None if the machine has no power or loses power during the request."""
     if await is_off(world, name):
         return None
     try:
@@ -433,6 +435,6 @@ async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) 
 def _describe(probe: DiskProbe) -> str:
     if probe.error:
         return f"a test of the disk failed: {probe.error}"
-    room = " found no room; a write that needs none" if probe.full else ""
+    room = " found no free space; a write that needs no new space" if probe.full else ""
     kept = "is durable" if probe.durable else "is not durable"
     return f"a test of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"

@@ -1,10 +1,10 @@
-"""Partitions. Links are cut outside the machines; probes and counts of dropped packets are the evidence.
+"""The network partition fault, and the shapes that a partition can have.
 
-Who can talk to whom: the shapes of a partition as graphs, and the links to cut for them.
+Links are blocked outside the machines. The evidence consists of pings and counts of dropped packets.
 
-A graph has the nodes of the cluster and CLIENTS, and an edge for each direction in which packets pass. All
-functions are pure. The shapes are those of Jepsen's nemesis (Kingsbury, 2013 on), with its names where it
-has one; the shapes that cut off clients are ours.
+A shape is computed as a directed graph. Its vertices are the nodes and `CLIENTS`, and it has an edge wherever
+packets can be delivered. The shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward), except
+for the shapes that isolate clients.
 """
 
 import asyncio
@@ -42,36 +42,36 @@ if TYPE_CHECKING:
 
 
 class Shape(enum.StrEnum):
-    """How a network falls apart."""
+    """The topology of a partition."""
 
     HALVES = "halves"
-    """The targets on one side, all other nodes on the other; clients reach both."""
+    """The targets are on one side and all other nodes on the other. Clients can reach both sides."""
     ISOLATED = "isolated"
-    """Each target is cut from all other nodes; clients reach it."""
+    """Each target is isolated from all other nodes. Clients can still reach it."""
     PRIMARY_ISOLATED = "primary-isolated"
-    """As isolated, of the primary: it keeps its clients and loses its replicas."""
+    """The primary is isolated from all other nodes. Clients can still reach it."""
     PRIMARY_CUT_OFF = "primary-cut-off"
-    """The primary is cut from all other nodes and from the clients."""
+    """The primary is isolated from all other nodes and from the clients."""
     CLIENTS_CUT_OFF = "clients-cut-off"
-    """Clients can't reach the targets (without targets: any node), while the nodes see each other."""
+    """Clients cannot reach the targets, or any node if there are no targets. The nodes can reach each other."""
     MAJORITY_RING = "majority-ring"
-    """Every node sees a majority, and no two see the same."""
+    """Every node can reach a majority, but no two nodes reach the same majority."""
     BRIDGE = "bridge"
-    """Two halves that see each other only through the target, which sees both."""
+    """The other nodes form two halves that cannot reach each other. The target can reach both halves."""
     ONE_WAY = "one-way"
-    """Packets between the targets and the other nodes pass in one direction only."""
+    """Packets between the targets and the other nodes are delivered in one direction only."""
 
 
 class Direction(enum.StrEnum):
-    """What a target of a one-way cut can't do."""
+    """The direction that a one-way partition blocks."""
 
     MUTE = "mute"
-    """It hears the others, but is not heard."""
+    """The target receives packets, but the packets that it sends are dropped."""
     DEAF = "deaf"
-    """It is heard, but does not hear."""
+    """The target can send packets, but packets sent to it are dropped."""
 
 
-AIMS: dict[Shape, str | None] = {
+DEFAULT_TARGETS: dict[Shape, str | None] = {
     Shape.HALVES: "minority",
     Shape.ISOLATED: "replica",
     Shape.PRIMARY_ISOLATED: "primary",
@@ -81,7 +81,7 @@ AIMS: dict[Shape, str | None] = {
     Shape.BRIDGE: "replica",
     Shape.ONE_WAY: "primary",
 }
-"""The role that each shape aims at where a scenario names none."""
+"""The target of each shape if the scenario does not specify one."""
 
 
 NEED_THREE = (Shape.HALVES, Shape.ISOLATED, Shape.MAJORITY_RING, Shape.BRIDGE)
@@ -96,9 +96,9 @@ def cut_links(
     direction: Direction = Direction.MUTE,
     seed: int = 0,
 ) -> frozenset[Link]:
-    """Return the links to cut, so that the network of `nodes` and clients takes a shape.
+    """Return the links that must be blocked to give the network of `nodes` and clients a shape.
 
-    `seed` draws what the shape leaves open (the order of the ring, who is on which side of the bridge).
+    `seed` determines the random choices: the order of the ring, and which nodes are on each side of the bridge.
     The result is empty if the shape is impossible, such as a majority ring of two nodes.
     """
     graph = shaped(shape, nodes, targets, direction=direction, seed=seed)
@@ -114,24 +114,24 @@ def shaped(
     direction: Direction = Direction.MUTE,
     seed: int = 0,
 ) -> "Graph":
-    """Return the graph of who can send to whom in a network of this shape."""
+    """Return a graph with an edge from A to B if A can send packets to B in a network of this shape."""
     order = Draws(seed).shuffled(nodes)
     others = [node for node in order if node not in targets]
-    graph = _everyone(nodes)
+    graph = _complete_graph(nodes)
     match shape:
         case Shape.HALVES:
-            _part(graph, targets, others)
+            _separate(graph, targets, others)
         case Shape.ISOLATED | Shape.PRIMARY_ISOLATED:
             for target in targets:
-                _part(graph, [target], [node for node in nodes if node != target])
+                _separate(graph, [target], [node for node in nodes if node != target])
         case Shape.PRIMARY_CUT_OFF:
-            _part(graph, targets, [*others, CLIENTS])
+            _separate(graph, targets, [*others, CLIENTS])
         case Shape.CLIENTS_CUT_OFF:
-            _part(graph, targets or nodes, [CLIENTS])
+            _separate(graph, targets or nodes, [CLIENTS])
         case Shape.MAJORITY_RING:
             _make_ring(graph, order, targets)
         case Shape.BRIDGE:
-            _part(graph, others[: len(others) // 2], others[len(others) // 2 :])
+            _separate(graph, others[: len(others) // 2], others[len(others) // 2 :])
         case Shape.ONE_WAY if direction is Direction.MUTE:
             graph.remove_edges_from(itertools.product(targets, others))
         case Shape.ONE_WAY:
@@ -139,30 +139,30 @@ def shaped(
     return graph
 
 
-def _everyone(nodes: Iterable[str]) -> "Graph":
+def _complete_graph(nodes: Iterable[str]) -> "Graph":
     return nx.DiGraph(itertools.permutations((*nodes, CLIENTS), 2))
 
 
-def _part(graph: "Graph", one: Collection[str], other: Collection[str]) -> None:
+def _separate(graph: "Graph", one: Collection[str], other: Collection[str]) -> None:
     graph.remove_edges_from(itertools.product(one, other))
     graph.remove_edges_from(itertools.product(other, one))
 
 
 def _make_ring(graph: "Graph", order: Sequence[str], targets: Collection[str]) -> None:
-    """Leave each node only as many neighbours to either side of a ring as a majority takes.
+    """Arrange the nodes in a ring, and connect each to just enough neighbors on both sides to form a majority.
 
-    Three nodes have no such ring, since there everybody is a neighbour. They become a line, with a target at
-    one end: its ends see a majority each, its middle sees all, and these three are different.
+    In a ring of three nodes, every node would reach all others. Three nodes therefore form a line, with a target
+    at one end. Each end then reaches a different majority, and the middle node reaches both ends.
     """
     if len(order) == 3:
         line = sorted(order, key=lambda node: node not in targets)
-        _part(graph, line[:1], line[2:])
+        _separate(graph, line[:1], line[2:])
         return
     each_side = (len(order) // 2 + 1) // 2
     ring = nx.circulant_graph(len(order), list(range(1, each_side + 1)))
     for one, other in itertools.combinations(range(len(order)), 2):
         if not ring.has_edge(one, other):
-            _part(graph, [order[one]], [order[other]])
+            _separate(graph, [order[one]], [order[other]])
 
 
 _OPEN_S = 2.0
@@ -170,7 +170,7 @@ _BRIEF_S = 0.1
 
 
 def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a shape; where two nodes can't take it, the primary is isolated."""
+    """Generate a random shape. If the cluster is too small for that shape, isolate the primary instead."""
     shapes = (
         Shape.HALVES, Shape.ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_CUT_OFF,
         Shape.CLIENTS_CUT_OFF, Shape.MAJORITY_RING, Shape.BRIDGE, Shape.ONE_WAY, Shape.ONE_WAY,
@@ -184,48 +184,53 @@ def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
     return InjectionSpec(options=options)
 
 
-def _between(draws: Draws) -> Mapping[str, Any]:
+def _draw_bridge(draws: Draws) -> Mapping[str, Any]:
     return {"shape": Shape.BRIDGE.value, "seed": draws.below(1000)}
 
 
-def _cut(shape: Shape, target: str | None = None, **options: str) -> Variant:
+def _variant(shape: Shape, target: str | None = None, **options: str) -> Variant:
     label = "-".join(filter(None, (shape, target, *options.values())))
     return Variant(label=label, target=target, options={"shape": shape.value, **options})
 
 
 class _Options(Options, frozen=True):
-    shape: Annotated[Shape, Meta(description="who can still talk to whom")] = Shape.HALVES
-    seed: Annotated[int, Meta(ge=0, description="draws what the shape leaves open")] = 0
+    shape: Annotated[Shape, Meta(description="the topology of the partition")] = Shape.HALVES
+    seed: Annotated[
+        int, Meta(ge=0, description="the seed for the order of a ring or the sides of a bridge")
+    ] = 0
     direction: Annotated[
         Direction,
-        Meta(description="with the shape one-way: nobody hears a mute target, and a deaf one hears nobody"),
+        Meta(
+            description="for the shape one-way: a mute target cannot send, and a deaf target cannot receive"
+        ),
     ] = Direction.MUTE
     brief: Annotated[
-        bool, Meta(description="prove the cut while it lasts, so that it can end after 0.1 s")
+        bool,
+        Meta(description="collect evidence in the background, so that the partition can end after 0.1 s"),
     ] = False
 
 
 class Partition(Fault):
-    """Cuts links of the network, so that some nodes or clients cannot reach each other."""
+    """Partitions the network, so that some nodes or clients cannot reach each other."""
 
     needs: tuple[Capability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     untold = (*Fault.untold, "brief")
     in_fuzzing = FuzzSpec(
-        injection=_draw_injection, between=_between, isolating={"shape": Shape.ISOLATED.value}
+        injection=_draw_injection, between=_draw_bridge, isolating={"shape": Shape.ISOLATED.value}
     )
     in_matrix = Column(
         variants=(
-            _cut(Shape.PRIMARY_ISOLATED),
-            _cut(Shape.PRIMARY_CUT_OFF),
-            _cut(Shape.ISOLATED, "replica"),
-            _cut(Shape.HALVES),
-            _cut(Shape.ONE_WAY, "primary", direction="mute"),
-            _cut(Shape.ONE_WAY, "primary", direction="deaf"),
-            _cut(Shape.ONE_WAY, "replica", direction="mute"),
-            _cut(Shape.MAJORITY_RING),
-            _cut(Shape.BRIDGE),
-            _cut(Shape.CLIENTS_CUT_OFF, "primary"),
+            _variant(Shape.PRIMARY_ISOLATED),
+            _variant(Shape.PRIMARY_CUT_OFF),
+            _variant(Shape.ISOLATED, "replica"),
+            _variant(Shape.HALVES),
+            _variant(Shape.ONE_WAY, "primary", direction="mute"),
+            _variant(Shape.ONE_WAY, "primary", direction="deaf"),
+            _variant(Shape.ONE_WAY, "replica", direction="mute"),
+            _variant(Shape.MAJORITY_RING),
+            _variant(Shape.BRIDGE),
+            _variant(Shape.CLIENTS_CUT_OFF, "primary"),
         ),
         seeded=True,
     )
@@ -236,12 +241,12 @@ class Partition(Fault):
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction is for the shape one-way, not for {self._shape}")
         self._brief = read.brief
-        self._proving: asyncio.Task[tuple[Evidence, ...]] | None = None
+        self._probing: asyncio.Task[tuple[Evidence, ...]] | None = None
         self._links: frozenset[Link] = frozenset()
         self._before: Mapping[Link, int] = {}
 
     def target(self) -> str | None:
-        return AIMS[self._shape]
+        return DEFAULT_TARGETS[self._shape]
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         nodes = tuple(world.cluster.machines)
@@ -249,11 +254,11 @@ class Partition(Fault):
         if not self._links:
             return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
         switch = able(world.cluster, Switch)
-        # Where another fault cuts the same link, its counter has been running.
+        # A counter is not zero if another fault already blocks the same link.
         self._before = await switch.dropped()
         await switch.cut(self.key, self._links)
         if self._brief:
-            self._proving = asyncio.create_task(self._prove_briefly(world))
+            self._probing = asyncio.create_task(self._probe_briefly(world))
             return ()
         others = probes.pairs(itertools.permutations((*nodes, CLIENTS), 2)) - probes.pairs(self._links)
         began_s = asyncio.get_running_loop().time()
@@ -267,12 +272,12 @@ class Partition(Fault):
         )
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return (*(await self._proving if self._proving else ()), *await self._count_dropped(world))
+        return (*(await self._probing if self._probing else ()), *await self._count_dropped(world))
 
-    async def _prove_briefly(self, world: World) -> tuple[Evidence, ...]:
+    async def _probe_briefly(self, world: World) -> tuple[Evidence, ...]:
         try:
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
-        except NodeError:  # the next step may have cut a prober's power; the dropped packets then decide
+        except NodeError:  # the next step may have cut the power of a node that was sending a ping
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
 
     async def _count_dropped(self, world: World) -> tuple[Evidence, ...]:
@@ -288,7 +293,7 @@ class Partition(Fault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
             return (Evidence(what="no link had been cut", shown=True),)
-        if self._proving:
-            self._proving.cancel()
+        if self._probing:
+            self._probing.cancel()
         await able(world.cluster, Switch).mend(self.key)
         return (await probes.reopened(world, self._links, seed=self._seed),)

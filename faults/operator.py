@@ -1,6 +1,7 @@
-"""What operators do, rightly or wrongly: promote a node, order a switchover, or call a method of the system.
+"""Faults that imitate the actions of an operator, including mistaken ones.
 
-Runs the user's command to cause a failover, for systems whose machines Acked can't touch.
+They promote a node, request a switchover, call a method of the system's adapter, or run a user's failover
+command. The command is meant for systems whose machines Acked cannot control, such as managed databases.
 """
 
 import asyncio
@@ -40,7 +41,7 @@ from harness.masking import Mask
 from harness.tasks import cancel_and_wait
 
 _PROMOTED_S = 10.0
-_ASK_EVERY_S = 0.05
+_POLL_S = 0.05
 
 
 def _draw_successor(draws: Draws, nodes: int) -> InjectionSpec:
@@ -52,11 +53,11 @@ def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
 
 
 class _PromoteOptions(Options, frozen=True):
-    force: Annotated[bool, Meta(description="override the system's refusals")] = False
+    force: Annotated[bool, Meta(description="promote the node even if the system would refuse")] = False
 
 
 class Promote(Fault):
-    """Makes the target the primary, as an operator would. The injection ends at once, and undoes nothing."""
+    """Makes the target the primary, as an operator would. The injection ends immediately and is not undone."""
 
     needs: tuple[Capability, ...] = (System.promote,)
     in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
@@ -69,16 +70,16 @@ class Promote(Fault):
         return "replica"
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Promote the node; its own status is the evidence, and a refusal makes the fault idle.
+        """Promote the node, and return its status as evidence. If the system refuses, the fault is idle.
 
-        After a manual or forced promotion a new epoch is evidence enough, because the node may not serve until its
-        replicas are back.
+        After a manual or forced promotion, a new epoch is sufficient evidence, because the node may not serve
+        requests until its replicas are back.
         """
-        name = _only(targets)
-        by_hand = self._force or world.system.contract().failover.kind is Failover.MANUAL
-        before = (await _role(world, name))[1] if by_hand else 0
+        name = _single_target(targets)
+        manual = self._force or world.system.contract().failover.kind is Failover.MANUAL
+        before = (await _role(world, name))[1] if manual else 0
         try:
-            await _once_heard(world, name, lambda: world.system.promote(name, force=self._force))
+            await _retry_until_received(world, name, lambda: world.system.promote(name, force=self._force))
         except OperationFailed as error:
             return (idle(f"{name} was not promoted: {error}", name),)
         loop = asyncio.get_running_loop()
@@ -86,21 +87,23 @@ class Promote(Fault):
         while True:
             role, epoch = await _role(world, name)
             if role is Role.PRIMARY:
-                return (Evidence(what=f"{name} says that it is the primary, epoch {epoch}", shown=True),)
-            if by_hand and role is Role.UNKNOWN and epoch > before:
+                return (Evidence(what=f"{name} reports that it is the primary, epoch {epoch}", shown=True),)
+            if manual and role is Role.UNKNOWN and epoch > before:
                 return (Evidence(what=f"{name} has begun epoch {epoch}, and does not serve yet", shown=True),)
             if loop.time() > end:
-                return (Evidence(what=f"{name} says that it is {role} after {_PROMOTED_S:g} s", shown=False),)
-            await asyncio.sleep(_ASK_EVERY_S)
+                return (
+                    Evidence(what=f"{name} reports that it is {role} after {_PROMOTED_S:g} s", shown=False),
+                )
+            await asyncio.sleep(_POLL_S)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return (Evidence(what="a promotion is not undone", shown=True),)
 
 
 class Switchover(Fault):
-    """Makes the living primary hand over to the target. The injection ends at once, and undoes nothing.
+    """Makes the running primary hand over to the target. The injection ends immediately and is not undone.
 
-    Unlike a promotion, a switchover excuses no loss, unless the system's contract permits that.
+    Unlike a promotion, a switchover must not lose writes, unless the system's contract permits that.
     """
 
     needs: tuple[Capability, ...] = (System.switch_over,)
@@ -111,11 +114,11 @@ class Switchover(Fault):
         return "replica"
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Order the switchover. The evidence is that a replica has become the primary.
+        """Request the switchover. The evidence is that a replica has become the primary.
 
-        Some systems choose the successor themselves. That node then becomes the target.
+        Some systems choose the new primary themselves. The node that they choose is then recorded as the target.
         """
-        name, nodes = _only(targets), world.system.contract().nodes
+        name, nodes = _single_target(targets), world.system.contract().nodes
 
         async def primaries() -> set[str]:
             roles = await together(_role(world, node) for node in nodes)
@@ -124,30 +127,30 @@ class Switchover(Fault):
         before = await primaries()
         if not before or name in before:
             return (idle(f"no other node was the primary, so none could hand over to {name}", name),)
-        inconclusive_finding, by = "", f"by {world.system.switchover_by}"
+        error_suffix, by = "", f"by {world.system.switchover_by}"
         try:
             await world.system.switch_over(name)
         except OperationFailed as error:
             return (idle(f"there was no switchover to {name}: {error}", name),)
         except NodeError as error:
-            inconclusive_finding = f": {error}"
+            error_suffix = f": {error}"
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
-                self.effects = ()  # what follows may be an ordinary failover, so the stricter rule is off
+                self.effects = ()  # an ordinary failover may follow, so do not check it as a switchover
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
             if loop.time() > end:
                 return (
                     Evidence(
-                        what=f"no node has taken over after the switchover {by}{inconclusive_finding}",
+                        what=f"no node has taken over after the switchover {by}{error_suffix}",
                         shown=False,
                     ),
                 )
-            await asyncio.sleep(_ASK_EVERY_S)
+            await asyncio.sleep(_POLL_S)
         successor = name if name in new else min(new)
-        what = f"{successor} says that it is the primary, after a switchover {by}{inconclusive_finding}"
+        what = f"{successor} reports that it is the primary, after a switchover {by}{error_suffix}"
         evidence = Evidence(what=what, shown=True, node=successor, remark=by)
-        return (evidence,) if successor == name else (evidence, idle(f"{name} was passed over", name))
+        return (evidence,) if successor == name else (evidence, idle(f"{name} was not chosen", name))
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return (Evidence(what="a switchover is not undone", shown=True),)
@@ -155,14 +158,14 @@ class Switchover(Fault):
 
 class _OperateOptions(Options, frozen=True):
     method: Annotated[str, Meta(description="the name of the method")]
-    args: Annotated[Mapping[str, Any], Meta(description="its keyword arguments")] = {}
+    args: Annotated[Mapping[str, Any], Meta(description="the keyword arguments of the method")] = {}
 
 
 class Operate(Fault):
-    """Calls a method of the system once for each target, to do what an operator does.
+    """Calls a method of the system's adapter once for each target, to imitate an action of an operator.
 
-    The system's `operations` give the effects. A method that they do not list has unknown effects, so it may
-    excuse any loss. The heal undoes nothing.
+    `System.operations` declares the effects of each method. A method that is not listed there has unknown effects,
+    so it may be the permitted cause of any loss. Healing does not undo the action.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -171,7 +174,7 @@ class Operate(Fault):
         self._args = read.args
 
     def bind(self, system: System) -> None:
-        """Refuse a method that the system lacks, and arguments that the method does not take."""
+        """Raise SettingError if the system lacks the method, or if the method does not accept the arguments."""
         listed = system.operations
         method = getattr(system, self._method, None)
         if self._method.startswith("_") or not inspect.iscoroutinefunction(method):
@@ -193,28 +196,28 @@ class Operate(Fault):
             observed = await getattr(system, self._method)(name, **self._args)
         except OperationFailed as error:
             return (idle(f"{self._method} did nothing on {name}: {error}", name),)
-        said = observed if isinstance(observed, Mapping) else {name: observed}
-        if said and all(isinstance(text, str) and text for text in said.values()):
+        observations = observed if isinstance(observed, Mapping) else {name: observed}
+        if observations and all(isinstance(text, str) and text for text in observations.values()):
             return tuple(
-                Evidence(what=f"{node}: {text}", shown=True, node=node) for node, text in said.items()
+                Evidence(what=f"{node}: {text}", shown=True, node=node) for node, text in observations.items()
             )
         return (
             Evidence(
-                what=f"{self._method} returned no sentence about what it observed on {name}", shown=False
+                what=f"{self._method} returned no description of what it observed on {name}", shown=False
             ),
         )
 
 
-def _only(targets: tuple[str, ...]) -> str:
+def _single_target(targets: tuple[str, ...]) -> str:
     if len(targets) != 1:
         raise NodeError(f"one node can be promoted, not {len(targets)}: {', '.join(targets) or 'none'}")
     return targets[0]
 
 
-async def _once_heard(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:
-    """Repeat a promotion until the node has received it, because a starting node refuses connections.
+async def _retry_until_received(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:
+    """Retry a promotion until the node receives the request, because a starting node refuses connections.
 
-    A failure counts only if the node had answered before, or after `_PROMOTED_S`.
+    An error is raised only if the node was already answering status requests, or after `_PROMOTED_S`.
     """
     loop = asyncio.get_running_loop()
     end, answers = loop.time() + _PROMOTED_S, False
@@ -225,11 +228,11 @@ async def _once_heard(world: World, name: str, promote: Callable[[], Awaitable[N
             if answers or loop.time() >= end:
                 raise
         role, _ = await _role(world, name)
-        if role is Role.PRIMARY:  # only its answer was lost
+        if role is Role.PRIMARY:  # the promotion succeeded, but the reply did not arrive
             return None
         answers = role is not Role.UNKNOWN
         if not answers:
-            await asyncio.sleep(_ASK_EVERY_S)
+            await asyncio.sleep(_POLL_S)
 
 
 async def _role(world: World, name: str) -> tuple[Role, int]:
@@ -250,10 +253,10 @@ class _Options(Options, frozen=True):
 
 
 class FailoverCommand(Fault):
-    """Runs `command`, a list of words, on the harness's host, and expects another server within `within_s`.
+    """Runs `command` on the harness's host, and expects a different server to take over within `within_s`.
 
-    The evidence is that the server's identity changed, as the connection shows it. The command's exit code proves
-    nothing. The heal ends a command that still runs, and undoes nothing.
+    The evidence is that connections reach a server with a different identity. The command's exit code is not
+    evidence. Healing kills the command if it is still running, but does not undo the failover.
     """
 
     needs: tuple[Capability, ...] = (System.identity,)
@@ -285,7 +288,7 @@ class FailoverCommand(Fault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the injection ended"
-        seen = self._changed or f"no other server took writes {limit} (a restart is no failover)"
+        seen = self._changed or f"no other server took writes {limit} (a restart is not a failover)"
         return (Evidence(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -295,7 +298,7 @@ class FailoverCommand(Fault):
         return (Evidence(what="a failover is not undone", shown=True),)
 
     async def _run(self) -> None:
-        # A file, not a pipe: a server that the command starts may keep its output open.
+        # Use a file instead of a pipe, because a server that the command starts may keep the output open.
         with tempfile.TemporaryFile() as output:
             try:
                 process = await asyncio.create_subprocess_exec(
@@ -307,7 +310,7 @@ class FailoverCommand(Fault):
                     start_new_session=True,
                 )
             except OSError as error:
-                self._outcome = f"{self._argv[0]} can't be started: {error.strerror}"
+                self._outcome = f"{self._argv[0]} cannot be started: {error.strerror}"
                 return
             try:
                 self._outcome = f"the command exited with {await process.wait()}"

@@ -1,7 +1,7 @@
-"""Network faults short of a partition: late and lost packets, clogged links, and broken connections.
+"""Network faults other than partitions: delayed or dropped packets, clogged links, and connection resets.
 
-Each acts in both directions between the targets and all other nodes. The option `clients` adds the links between
-the targets and the clients.
+Each fault affects both directions between the targets and all other nodes. With the option `clients`, it also
+affects the links between the targets and the clients.
 """
 
 import asyncio
@@ -40,17 +40,17 @@ _PROBES = 5
 
 _DEFAULT = PacketFaults(
     delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05
-)  # a bad day on a line across a continent
+)  # resembles a poor long-distance link
 
 
 def links_of(world: World, targets: tuple[str, ...], *, clients: bool) -> tuple[Link, ...]:
-    """Return the links that begin or end at a target; the clients' links only with `clients`."""
+    """Return the links that begin or end at a target. Links to the clients are included only with `clients`."""
     places = (*world.cluster.machines, *((CLIENTS,) if clients else ()))
     return tuple(link for link in itertools.permutations(places, 2) if not set(targets).isdisjoint(link))
 
 
 def _draw_links(draws: Draws) -> dict[str, Any]:
-    """Draw whether a fault also strikes the links to the clients."""
+    """Choose at random whether a fault also affects the links to the clients."""
     return {"clients": True} if draws.chance(0.35) else {}
 
 
@@ -75,19 +75,24 @@ class _LinkOptions(Options, frozen=True):
 class _FlakyOptions(_LinkOptions, frozen=True):
     delay_ms: Annotated[float, Meta(gt=0, lt=10_000, description="the delay of each packet")] = 0
     jitter_ms: Annotated[
-        float, Meta(gt=0, lt=10_000, description="a further random delay of up to this much")
+        float, Meta(gt=0, lt=10_000, description="the maximum random delay that is added to delay_ms")
     ] = 0
-    loss: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that are dropped")] = 0.0
-    duplicate: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that arrive twice")] = 0.0
-    reorder: Annotated[float, Meta(ge=0, lt=1, description="the share of packets that are overtaken")] = 0.0
-    rate_kbps: Annotated[int, Meta(ge=0, description="the bandwidth; 0: no limit")] = 0
+    loss: Annotated[float, Meta(ge=0, lt=1, description="the fraction of packets that are dropped")] = 0.0
+    duplicate: Annotated[float, Meta(ge=0, lt=1, description="the fraction of packets that arrive twice")] = (
+        0.0
+    )
+    reorder: Annotated[float, Meta(ge=0, lt=1, description="the fraction of packets that are reordered")] = (
+        0.0
+    )
+    rate_kbps: Annotated[int, Meta(ge=0, description="the bandwidth limit, or 0 for no limit")] = 0
 
 
 class Flaky(Fault):
     """Delays, drops, duplicates, reorders and throttles packets.
 
-    Without options, packets come 20 to 40 ms late, 2 % are lost, 1 % come twice and 5 % are overtaken. With any
-    option but `clients`, the links get only what is set. Probes prove the delay, and packet counters the rest.
+    By default, packets are delayed by 20 to 40 ms, 2% are dropped, 1% are duplicated and 5% are reordered. Setting
+    any option other than `clients` turns off all of these defaults. Pings provide evidence of the delay, and
+    packet counters provide evidence of the other effects.
     """
 
     needs: tuple[Capability, ...] = (TrafficShaper,)
@@ -114,7 +119,7 @@ class Flaky(Fault):
         self._faults = _DEFAULT if options.keys() <= {"clients"} else given
         self._links: tuple[Link, ...] = ()
         self._before: Mapping[Link, PacketCounts] = {}
-        self._felt = False
+        self._delay_observed = False
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self._links = links_of(world, targets, clients=self._clients)
@@ -122,7 +127,7 @@ class Flaky(Fault):
         await shaper.shape(self.key, self._links, self._faults)
         self._before = await shaper.shaped()
         delayed = await self._delay(world) if self._faults.delay_ns else ()
-        self._felt = any(evidence.shown for evidence in delayed)
+        self._delay_observed = any(evidence.shown for evidence in delayed)
         return delayed
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -136,7 +141,7 @@ class Flaky(Fault):
             for name in PacketCounts.__struct_fields__
         }
         what = f"packets: {', '.join(f'{count} {name}' for name, count in counts.items())}"
-        if self._felt and not any(counts.values()):
+        if self._delay_observed and not any(counts.values()):
             return (idle(what),)
         return (Evidence(what=what, shown=any(counts.values())),)
 
@@ -147,9 +152,9 @@ class Flaky(Fault):
         return (await probes.reopened(world, self._links),)
 
     async def _delay(self, world: World) -> tuple[Evidence, ...]:
-        """Time the first probe that is answered: it goes there and back, so it takes twice the delay.
+        """Measure the round-trip time of a ping, which should be at least twice the delay.
 
-        Several are sent at once, since some may be lost. Nothing if none is answered.
+        Several pings are sent, because some may be dropped. If none is answered, there is no evidence.
         """
         loop = asyncio.get_running_loop()
         least_ms = 2 * self._faults.delay_ns // _MS
@@ -175,7 +180,7 @@ class Flaky(Fault):
 
 
 def _draw_clog(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a clog of one node, or of several, one after the other."""
+    """Generate a clog of one node, or of several nodes one after another."""
     if draws.chance(0.5):
         return InjectionSpec(target=draws.choice(ONE), options=_draw_links(draws))
     options = {"swizzle_ms": draws.choice((20, 100, 300)), "seed": draws.below(1000)}
@@ -191,13 +196,13 @@ class _ClogOptions(_LinkOptions, frozen=True):
             description="clog the targets one by one, this far apart, and release them in another order",
         ),
     ] = 0
-    seed: Annotated[int, Meta(ge=0, description="draws both orders")] = 0
+    seed: Annotated[int, Meta(ge=0, description="the seed for the order of clogging and releasing")] = 0
 
 
 class Clog(Fault):
-    """Holds back all packets of the targets, and releases them in one burst at the heal.
+    """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed.
 
-    The "swizzle" comes from FoundationDB.
+    The option `swizzle_ms` implements the "swizzle-clogging" of FoundationDB's simulator.
     """
 
     needs: tuple[Capability, ...] = (Cloggable,)
@@ -221,7 +226,7 @@ class Clog(Fault):
             if place:
                 await asyncio.sleep(self._pause_s)
             await clog.clog(self._key(nodes), links_of(world, nodes, clients=self._clients))
-            # A link counts from when it was first clogged: by this target or that at its other end.
+            # Keep the earlier count if the link was already clogged for the target at its other end.
             self._before = {**await clog.held(), **self._before}
         return (await probes.blocked(world, "clogged", self._links),)
 
@@ -231,9 +236,9 @@ class Clog(Fault):
         if not self._links:
             return ()
         return (
-            Evidence(what=f"{plural(kept, 'packet')} kept", shown=True)
+            Evidence(what=f"{plural(kept, 'packet')} queued", shown=True)
             if kept
-            else idle("no packet was kept"),
+            else idle("no packet was queued"),
         )
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -252,10 +257,10 @@ class Clog(Fault):
         return [(node,) for node in Draws(derive(self._seed, "clog")).shuffled(targets)]
 
     def _release_order(self, targets: tuple[str, ...]) -> list[tuple[str, ...]]:
-        """Return the same groups in a different order."""
-        falling = self._clog_order(targets)
-        rising = Draws(derive(self._seed, "unclog")).shuffled(falling)
-        return rising if rising != falling else rising[::-1]
+        """Return the groups of `_clog_order` in a different order."""
+        clogged = self._clog_order(targets)
+        released = Draws(derive(self._seed, "unclog")).shuffled(clogged)
+        return released if released != clogged else released[::-1]
 
     def _key(self, nodes: tuple[str, ...]) -> str:
         return f"{self.key} {' '.join(nodes)}"
@@ -266,7 +271,7 @@ def _draw_reset(draws: Draws, nodes: int) -> InjectionSpec:
 
 
 class Reset(Fault):
-    """Breaks all connections at one instant, as a firewall that forgets them does."""
+    """Resets all connections of the targets at once, like a firewall that has dropped its connection table."""
 
     needs: tuple[Capability, ...] = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
@@ -288,4 +293,4 @@ class Reset(Fault):
         return (Evidence(what=what, shown=not left) if ran else idle(what),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        return (Evidence(what="nothing is to be undone", shown=True),)
+        return (Evidence(what="there is nothing to undo", shown=True),)

@@ -1,4 +1,4 @@
-"""Power cuts: processes, connections and all that was not flushed are gone in one instant."""
+"""The power cut fault, which instantly destroys a machine's processes, connections and unflushed data."""
 
 import asyncio
 from collections.abc import Mapping
@@ -29,12 +29,12 @@ from harness.api.planning import Column, FuzzSpec, aimed_at
 
 class _PowerOptions(base.CrashOptions, frozen=True):
     volatile_cache: Annotated[
-        bool, Meta(description="also lose the direct writes (O_DIRECT) that no flush has followed")
+        bool, Meta(description="also lose direct writes (O_DIRECT) that have not been flushed")
     ] = False
 
 
 class PowerCut(NodeFault):
-    """Cuts the power of all targets at the same time, and restores it at the heal."""
+    """Cuts the power of all targets at the same time. Healing restores the power and restarts the servers."""
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
@@ -46,12 +46,12 @@ class PowerCut(NodeFault):
         self.needs: tuple[Capability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
         if checked.volatile_cache:
             if self._point:
-                raise SettingError("volatile_cache", "volatile_cache does not go with the option `at`")
+                raise SettingError("volatile_cache", "volatile_cache cannot be combined with the option `at`")
             self.needs += (FaultyDisk,)
         self._cached: set[str] = set()
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the machine has power. A cut at a step also needs a running process."""
+        """Return whether the machine has power. A power cut at a crash point also needs a running process."""
         runs = self._point is None or bool(await world.machine(name).alive())
         return runs and await able(world.machine(name), PowerControl).powered()
 
@@ -76,10 +76,8 @@ class PowerCut(NodeFault):
             await asyncio.sleep(machine.caching_s)
 
     def _assumed_disk(self, name: str) -> Evidence:
-        has, fate = ("a", "are lost") if name in self._cached else ("no", "may survive")
-        what = (
-            f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {fate}"
-        )
+        has, outcome = ("a", "are lost") if name in self._cached else ("no", "may survive")
+        what = f"Acked assumed that the disk of {name} has {has} volatile cache: unflushed direct writes {outcome}"
         return Evidence(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
@@ -98,7 +96,7 @@ class PowerCut(NodeFault):
             return (idle(self._point.missed(name), name),)
         self._downtime.confirm(name)
         answers = await world.cluster.reach(CLIENTS, name)
-        network = f"{name}, where {ran} processes ran, {'answers' if answers else 'answers nobody'}"
+        network = f"{name}, where {ran} processes ran, {'answers' if answers else 'does not answer'}"
         disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
         return await self._is_off(world, name), Evidence(what=network, shown=not answers), *disk
 
@@ -110,7 +108,8 @@ class PowerCut(NodeFault):
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         evidence_items = []
-        if name in self._cached - self._touched:  # the injection broke off, and only a cut removes the cache
+        # If the injection was interrupted, complete it, because only a power cut removes the volatile cache.
+        if name in self._cached - self._touched:
             await self._inject_on(world, name)
         self._cached.discard(name)
         if name in self._touched:

@@ -1,4 +1,4 @@
-"""Faults of processes: killed, shut down, paused, or paused so often that they only crawl."""
+"""Process faults: servers that are killed, shut down, paused, or slowed down by repeated pauses."""
 
 import asyncio
 from collections.abc import Collection, Mapping
@@ -31,13 +31,13 @@ from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, aim
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
-"""With a longer one the first stop and go would take more time than the engine gives an injection."""
+"""With a longer period, the first cycle of pausing and resuming could exceed the timeout of an injection."""
 
-_GOES_ON_S = 2.0
-"""How long a machine is looked at until it is seen to go on: other faults may stop or trace it for moments."""
+_RESUME_WAIT_S = 2.0
+"""How long to wait for a machine to resume. Other faults may briefly stop or trace its processes."""
 
-_LOOK_EVERY_S = 0.01
-_GONE_EVERY_S = 0.05
+_RESUME_POLL_S = 0.01
+_EXIT_POLL_S = 0.05
 
 
 class _ProcessFault(Fault):
@@ -46,7 +46,7 @@ class _ProcessFault(Fault):
     _keep_coordinator = False
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether a process that the fault would hit runs on a node."""
+        """Return whether a node runs a process that the fault would affect."""
         machine = world.machine(name)
         return bool(
             await (database_pids(world.system, machine) if self._keep_coordinator else machine.alive())
@@ -54,15 +54,17 @@ class _ProcessFault(Fault):
 
 
 class _KillOptions(base.CrashOptions, frozen=True):
-    process: Annotated[str, Meta(description="kill only the processes of this name")] = ""
-    keep_coordinator: Annotated[bool, Meta(description="spare a coordinator, such as Patroni's etcd")] = False
+    process: Annotated[str, Meta(description="kill only the processes with this name")] = ""
+    keep_coordinator: Annotated[
+        bool, Meta(description="do not kill a coordinator, such as Patroni's etcd")
+    ] = False
 
 
 class Kill(_ProcessFault, NodeFault):
-    """Kills every process of the targets at once. The heal starts the system again.
+    """Kills every process of the targets at once. Healing restarts the servers.
 
-    Unlike a power cut, a kill keeps the page cache and closes connections. If `process` names a process and
-    nothing has restarted it by the heal, the heal restarts the whole node.
+    Unlike a power cut, a kill preserves the page cache and closes connections. If the option `process` is set and
+    nothing has restarted that process in the meantime, healing restarts the whole node.
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
@@ -75,7 +77,7 @@ class Kill(_ProcessFault, NodeFault):
         self._point, self._process = base.read(options, read), read.process
         self._keep_coordinator = read.keep_coordinator
         if self._keep_coordinator and (self._process or self._point):
-            raise SettingError("keep_coordinator", "this goes with neither process nor at")
+            raise SettingError("keep_coordinator", "keep_coordinator cannot be combined with process or at")
         if self._process and self._point:
             raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
         self.needs: tuple[Capability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
@@ -87,21 +89,21 @@ class Kill(_ProcessFault, NodeFault):
         if not self._process:
             return await self._kill(world, name)
         self._touched.add(name)
-        victims = await self._named(world, name, kill=True)
+        victims = await self._find_named(world, name, kill=True)
         if not victims:
             self._touched.remove(name)
             return idle(f"no process on {name} is called {self._process}", name)
-        return await _gone(world, name, victims)
+        return await _exit_evidence(world, name, victims)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
         if name in self._touched:
-            if pids := await self._named(world, name):
+            if pids := await self._find_named(world, name):
                 return Evidence(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
             await self._kill(world, name)
             self._touched.remove(name)
         return await self._downtime.end(world, name)
 
-    async def _named(self, world: World, name: str, *, kill: bool = False) -> list[int]:
+    async def _find_named(self, world: World, name: str, *, kill: bool = False) -> list[int]:
         machine = able(world.machine(name), NamedProcesses)
         return sorted(await machine.find_processes(self._process, kill=kill))
 
@@ -117,12 +119,12 @@ class Kill(_ProcessFault, NodeFault):
         self._downtime.confirm(name, emptied=bool(victims) or self._point is None)
         if not victims:
             return idle(self._point.missed(name) if self._point else f"nothing ran on {name}", name)
-        return await _gone(world, name, victims)
+        return await _exit_evidence(world, name, victims)
 
 
 class _StopOptions(Options, frozen=True):
     grace_s: Annotated[
-        float, Meta(gt=0, lt=25, description="a server that still runs after this time is killed")
+        float, Meta(gt=0, lt=25, description="kill the server if it is still running after this time")
     ] = 20.0
 
 
@@ -131,9 +133,9 @@ def _draw_some_nodes(draws: Draws, nodes: int) -> InjectionSpec:
 
 
 class Stop(_ProcessFault, NodeFault):
-    """Shuts the targets' servers down as their service unit does, by default with SIGTERM. The heal starts them.
+    """Shuts down the targets' servers as their service unit would, by default with SIGTERM. Healing restarts them.
 
-    A coordinator, such as Patroni's etcd, stays up. Slow machines get more time than `grace_s`.
+    A coordinator, such as Patroni's etcd, keeps running. On slow backends, `grace_s` is extended.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -154,7 +156,7 @@ class Stop(_ProcessFault, NodeFault):
         else:
             self.effects = (Effect.KILLED, Effect.STOP_TIMED_OUT)
             left = await database_pids(world.system, world.machine(name), kill=True)
-            gone = await _gone(world, name, left or pids)
+            gone = await _exit_evidence(world, name, left or pids)
             evidence = Evidence(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
         self._downtime.confirm(name)
         return evidence
@@ -166,21 +168,24 @@ class Stop(_ProcessFault, NodeFault):
             return (started,)
         try:
             version = await until(f"the version of {name}", lambda: world.system.version(name))
-        except NodeError:  # the checkers judge a node that stays away
-            return started, Evidence(what=f"{name} has got {release}, and does not answer yet", shown=True)
-        return started, Evidence(what=f"{name} says that it runs {version} now", shown=release in version)
+        except NodeError:  # if the node never comes back, the checkers report it
+            return started, Evidence(
+                what=f"{name} was upgraded to {release}, and does not answer yet", shown=True
+            )
+        return started, Evidence(what=f"{name} reports that it runs {version} now", shown=release in version)
 
     async def _shut_down(self, world: World, name: str) -> str | None:
-        """Wait until the server has ended by itself, or return why it must be killed."""
+        """Shut down the server and wait for it to exit. Return None on success, or the reason for the failure."""
         system, machine = world.system, world.machine(name)
         grace_s = self._grace_s + world.cluster.patience_s / 4
         for process in system.database_processes or ("",):
-            await machine.terminate(process, by=0)  # `stop` may use a command, which the machine does not see
+            # Announce the exit with signal 0, because `stop` may use a command that the machine cannot observe.
+            await machine.terminate(process, by=0)
         try:
             async with asyncio.timeout(grace_s):
                 await system.stop(name)
-                while await database_pids(system, machine):  # noqa: ASYNC110 - only a request shows the change
-                    await asyncio.sleep(_GONE_EVERY_S)
+                while await database_pids(system, machine):  # noqa: ASYNC110 - there is no event to wait for
+                    await asyncio.sleep(_EXIT_POLL_S)
         except TimeoutError:
             return f"{name} had not shut down after {grace_s:g} s"
         except (NodeError, OperationFailed, OSError) as error:
@@ -188,17 +193,17 @@ class Stop(_ProcessFault, NodeFault):
         return None
 
 
-async def _gone(world: World, name: str, victims: Collection[int]) -> Evidence:
+async def _exit_evidence(world: World, name: str, victims: Collection[int]) -> Evidence:
     if left := sorted(set(victims) & set(await world.machine(name).alive())):
         return Evidence(what=f"{name}: {listing(left)} survived", shown=False)
     return Evidence(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
 class Pause(_ProcessFault, NodeFault):
-    """Stops every process of the targets (SIGSTOP) until the heal.
+    """Pauses every process of the targets with SIGSTOP until the fault is healed.
 
-    The kernel still accepts packets, and the process acts on them when it wakes. If pauses overlap, the last heal
-    wakes the machine. Processes that another fault kills meanwhile restart only after the heal.
+    The kernel still accepts packets, which the processes handle when they resume. If pauses overlap, the machine
+    resumes when the last pause is healed. Processes that another fault kills during a pause restart after it.
     """
 
     needs: tuple[Capability, ...] = (Pausable,)
@@ -221,7 +226,7 @@ class Pause(_ProcessFault, NodeFault):
         await world.pause(name, self)
         pids = sorted(await world.machine(name).alive())
         if not pids:
-            await world.resume(name, self)  # so that it does not keep still what another fault pauses later
+            await world.resume(name, self)  # otherwise this idle pause would prolong a later pause
             return idle(f"nothing ran on {name}", name)
         self._stopped[name] = frozenset(pids)
         if await able(world.machine(name), Pausable).stopped():
@@ -229,12 +234,12 @@ class Pause(_ProcessFault, NodeFault):
         return Evidence(what=f"{name}: not all of {listing(pids)} stopped", shown=False)
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, Evidence]:
-        return await _go_on(world, name, by=self), await self._downtime.end(world, name)
+        return await _resume(world, name, by=self), await self._downtime.end(world, name)
 
     async def _is_still_stopped(self, world: World, name: str) -> Evidence:
         pids = frozenset(await world.machine(name).alive())
         if not pids:
-            return Evidence(what=f"{name} was down before it could go on", shown=True)
+            return Evidence(what=f"{name} went down before it could resume", shown=True)
         if started := sorted(pids - self._stopped[name]):
             return Evidence(what=f"{name}: {listing(started)} started meanwhile", shown=False)
         if await able(world.machine(name), Pausable).stopped():
@@ -243,14 +248,15 @@ class Pause(_ProcessFault, NodeFault):
 
 
 def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw one or several slow nodes. They cause late answers on networks that can't delay packets."""
+    """Generate a slowdown of one or more nodes. This delays replies even if the backend cannot delay packets."""
     options = {"share": draws.choice((0.5, 0.8)), "period_s": draws.choice((0.05, 0.2, 0.2, 1.0))}
     return InjectionSpec(target=draws.choice(ONE + MANY), options=options)
 
 
 class _SlowOptions(Options, frozen=True):
     share: Annotated[
-        float, Meta(gt=0.05, lt=0.95, description="the part of the time in which they are stopped")
+        float,
+        Meta(gt=0.05, lt=0.95, description="the fraction of each cycle for which the processes are paused"),
     ] = 0.5
     period_s: Annotated[float, Meta(gt=0.01, lt=_LONGEST_PERIOD_S, description="the length of one cycle")] = (
         0.2
@@ -258,7 +264,7 @@ class _SlowOptions(Options, frozen=True):
 
 
 class Slow(_ProcessFault):
-    """Slows the targets down by stopping and continuing their processes, like a busy or swapping host."""
+    """Slows down the targets by repeatedly pausing their processes, like an overloaded or swapping host."""
 
     needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.SLOWED,)
@@ -268,11 +274,11 @@ class Slow(_ProcessFault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _SlowOptions.read(options)
         self._share, self._period_s = read.share, read.period_s
-        self._slowed: dict[str, _StopAndGo] = {}
+        self._slowed: dict[str, _PauseCycle] = {}
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
-            self._slowed[name] = _StopAndGo(world, name, self, share=self._share, period_s=self._period_s)
+            self._slowed[name] = _PauseCycle(world, name, self, share=self._share, period_s=self._period_s)
         await together(slowed.first() for slowed in self._slowed.values())
         return ()
 
@@ -282,11 +288,11 @@ class Slow(_ProcessFault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         slowed, self._slowed = self._slowed, {}
         await together(one.end() for one in slowed.values())
-        return await together(_go_on(world, name, by=self) for name in targets)
+        return await together(_resume(world, name, by=self) for name in targets)
 
 
-class _StopAndGo:
-    """Stops and resumes one machine in the name of `by`, in a task of its own, and looks at it after each step."""
+class _PauseCycle:
+    """A task that repeatedly pauses and resumes one machine for the fault `by`, and verifies each change."""
 
     def __init__(self, world: World, name: str, by: object, *, share: float, period_s: float) -> None:
         self._world = world
@@ -295,12 +301,12 @@ class _StopAndGo:
         self._target = able(world.machine(name), Pausable)
         self._share = share
         self._period_s = period_s
-        self._rounds = self._ran = self._stood = self._let_go = self._went = 0
+        self._rounds = self._ran = self._seen_paused = self._resumes = self._seen_running = 0
         self._first = asyncio.Event()
-        self._task = asyncio.create_task(self._stop_and_go())
+        self._task = asyncio.create_task(self._cycle())
 
     async def first(self) -> None:
-        """Wait for the first stop and go, or until it broke off."""
+        """Wait until the first cycle is complete or the task has failed."""
         first = asyncio.create_task(self._first.wait())
         try:
             await asyncio.wait([first, self._task], return_when=asyncio.FIRST_COMPLETED)
@@ -308,48 +314,46 @@ class _StopAndGo:
             first.cancel()
 
     def evidence(self) -> Evidence:
-        """Return what was seen until now."""
+        """Return the evidence that has been collected so far."""
         if self._task.done():
-            return Evidence(
-                what=f"{self._name}: the slowing broke off: {self._task.exception()}", shown=False
-            )
+            return Evidence(what=f"{self._name}: the slowdown failed: {self._task.exception()}", shown=False)
         if not self._ran:
             return idle(f"nothing ran on {self._name}", self._name)
-        if not self._let_go:
+        if not self._resumes:
             return idle(f"{self._name} was paused by another fault all the time", self._name)
         what = (
-            f"{self._name} was stopped {self._rounds} times, for {self._share:.0%} of the time, and seen to stand "
-            f"still {self._stood} times and to go on {self._went} times"
+            f"{self._name} was stopped {self._rounds} times, for {self._share:.0%} of the time, and was observed "
+            f"paused {self._seen_paused} times and running {self._seen_running} times"
         )
-        return Evidence(what=what, shown=self._stood > 0 and self._went > 0)
+        return Evidence(what=what, shown=self._seen_paused > 0 and self._seen_running > 0)
 
     async def end(self) -> None:
         """Cancel the task; the machine may be left stopped."""
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
 
-    async def _stop_and_go(self) -> None:
+    async def _cycle(self) -> None:
         machine = self._world.machine(self._name)
         while True:
             await self._world.pause(self._name, self._by)
             self._rounds += 1
             self._ran += bool(await machine.alive())
-            self._stood += await self._target.stopped()
+            self._seen_paused += await self._target.stopped()
             await asyncio.sleep(self._share * self._period_s)
             if await self._world.resume(self._name, self._by):
-                self._let_go += 1
-                self._went += bool(await machine.alive()) and not await self._target.stopped()
+                self._resumes += 1
+                self._seen_running += bool(await machine.alive()) and not await self._target.stopped()
             self._first.set()
             await asyncio.sleep((1 - self._share) * self._period_s)
 
 
-async def _go_on(world: World, name: str, *, by: object) -> Evidence:
+async def _resume(world: World, name: str, *, by: object) -> Evidence:
     if not await world.resume(name, by):
         return Evidence(what=f"{name} released; another fault still keeps it stopped", shown=True)
     loop = asyncio.get_running_loop()
-    end = loop.time() + _GOES_ON_S
+    end = loop.time() + _RESUME_WAIT_S
     while await able(world.machine(name), Pausable).stopped():
         if loop.time() > end:
             return Evidence(what=f"{name} still stopped", shown=False)
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_RESUME_POLL_S)
     return Evidence(what=f"{name} not stopped any more", shown=True)

@@ -1,1 +1,1 @@
-"""From what a run recorded, or from anyone's history, to a verdict."""
+"""Computes the verdict of a recorded run or of an imported history."""

@@ -1,8 +1,7 @@
-"""Chooses the checkers for a run, and runs them. An installed checker checks every run that it fits.
+"""Selects the checkers for a run and runs them.
 
-Turns the failure of a checker into a result, so that the other checkers' findings still count.
-
-What each check means, in one sentence for readers of a report.
+Every installed checker is run if it applies to the run. If a checker raises an exception, the exception becomes
+that checker's result, so the findings of the other checkers are still reported.
 """
 
 import contextlib
@@ -51,7 +50,7 @@ RESULT_ORDER = (
 """All built-in checkers, in the order of their results. Third-party checkers follow, sorted by name."""
 
 CHOICE = "choice"
-"""The name of the result which says that no checker applies."""
+"""The name of the result that is reported when no checker applies."""
 
 
 def third_party() -> tuple[str, ...]:
@@ -60,9 +59,11 @@ def third_party() -> tuple[str, ...]:
 
 
 def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -> tuple[CheckResult, ...]:
-    """Return the result of each checker of a run. `others` is what `third_party` returned during the run.
+    """Return the result of each checker of a run.
 
-    The run is inconclusive if no checker applies, or if one that the scenario or the workload needs does not.
+    `asked` lists the checkers that the scenario requests, and `others` the third-party checkers that were
+    installed during the run. The run is inconclusive if no checker applies, or if a required checker does not
+    apply.
     """
     if run.workload.checkers is not None:
         usual = run.workload.checkers
@@ -83,13 +84,13 @@ def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -
 
 
 def judge_reports(run: RecordedRun) -> tuple[CheckResult, ...]:
-    """Return the results of the checkers that need only the nodes' reports, and nothing of the run's end."""
+    """Return the results of the checkers that need only node events, and not the final state of the run."""
     chosen = (each for each in _built_in() if each.judges_reports)
     return tuple(guarded(each.name, partial(each.check, run)) for each in chosen)
 
 
 def _check(checker: Checker, run: RecordedRun) -> CheckResult:
-    """Run a checker, and weaken a verdict that the evidence does not support."""
+    """Run a checker, and weaken its verdict if a fault with undeclared effects could explain the result."""
 
     def check(assumed: RecordedRun) -> CheckResult:
         result = checker.check(assumed)
@@ -131,9 +132,9 @@ def _fits(checker: Checker, run: RecordedRun) -> bool:
 
 
 def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
-    """Return a checker's result, or an error with the traceback if the checker fails.
+    """Return the result of `check`. If it raises an exception, return an `error` result with the traceback.
 
-    A lack of memory is inconclusive. SettingError passes through, because the user must fix it.
+    Running out of memory gives an inconclusive result. SettingError propagates, because the user must fix it.
     """
     try:
         return check()
@@ -154,7 +155,7 @@ def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
 
 @contextlib.contextmanager
 def blaming_damage(run: RecordedRun) -> Iterator[None]:
-    """Turn a failure into DamagedError if the run's history contains a malformed operation."""
+    """Replace an exception by DamagedError if a malformed operation in the history may have caused it."""
     try:
         yield
     except SettingError:
@@ -187,7 +188,7 @@ _GROUP = "acked.checkers"
 
 OF_THE_HARNESS: Mapping[str, str] = {
     preconditions.NAME: (
-        "Checks that the evidence can prove something: operations succeeded, and any faults acted."
+        "Checks that the run tested something: writes were acknowledged, and all faults took effect."
     ),
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
     "expectations": "Checks what the scenario's author expects of the run, beyond the guarantee of the mode.",
@@ -195,7 +196,7 @@ OF_THE_HARNESS: Mapping[str, str] = {
 
 
 def meaning(checker: str) -> str:
-    """Return the first sentence of the checker's docstring, or "" if the checker is not installed."""
+    """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
     if checker not in plugins.installed(_GROUP):  # the name may be a file, which a report must not execute
         return OF_THE_HARNESS.get(checker, "")
     try:

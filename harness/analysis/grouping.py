@@ -1,7 +1,8 @@
-"""Folds findings into causes.
+"""Groups the findings of all checkers by root cause, so that a report shows each problem once.
 
-Findings with the same verdict and key are one cause. A finding joins another cause only if its diagnosis says that
-it follows from that cause, and the operations bear that out. Titles are never parsed, and verdicts never mix.
+Findings with the same verdict and key have the same cause. A finding is listed as a consequence of another cause
+only if its diagnosis names that cause and both involve the same operations. Titles are never parsed, and findings
+with different verdicts are never grouped.
 """
 
 from collections import Counter
@@ -19,22 +20,23 @@ from harness.text import brief, plural
 from harness.verdict import Verdict
 
 STEPS = 7
-"""A finding without a diagnosis lends this many of its lines to the explanation."""
+"""For a finding without a diagnosis, this many of its lines are used as the explanation."""
 
-_GRAVEST_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
+_MOST_SEVERE_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
 
 def fold(
     new: Sequence[CheckResult], checks: Sequence[CheckResult] = (), causes: Sequence[RootCause] = ()
 ) -> tuple[tuple[CheckResult, ...], tuple[RootCause, ...]]:
-    """Add `new` results to `checks` that were folded into `causes` earlier, and return all of both.
+    """Group the findings of the `new` results, and return all results and all causes.
 
-    The gravest cause comes first: by verdict, then by lost writes, then in the order of the checks. The returned
-    checks have no diagnoses, which may be large.
+    `checks` and `causes` are the output of an earlier call. Causes are sorted by the severity of their verdict,
+    then by the number of lost writes, and then in the order of the checks. Diagnoses are removed from the returned
+    results, because they may be large.
     """
     symptoms = [each for index, check in enumerate(new, len(checks)) for each in _symptoms(index, check)]
     for symptom in symptoms:
-        symptom.parent = _explanation(symptom, symptoms)
+        symptom.parent = _find_parent(symptom, symptoms)
     groups: dict[tuple[Verdict, str], list[_Symptom]] = {}
     for symptom in symptoms:
         groups.setdefault((symptom.verdict, symptom.root.key), []).append(symptom)
@@ -42,14 +44,14 @@ def fold(
         replace(check, findings=tuple(replace(each, diagnosis=UNSET) for each in check.findings))
         for check in new
     )
-    return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_gravity))
+    return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_severity))
 
 
 def refuse_malformed(check: CheckResult) -> None:
-    """Raise TypeError if a plugin's findings can't be folded and saved. They would cost all other verdicts."""
+    """Raise TypeError if a plugin's findings cannot be grouped and saved, before they break the whole analysis."""
     try:
         msgspec.json.decode(msgspec.json.encode(fold([check])[1]), type=list[RootCause])
-        for symptom in _symptoms(0, check):  # these parts are used only beside the findings of other checks
+        for symptom in _symptoms(0, check):  # these fields are used only in combination with other checks
             _consequences([symptom.diagnosis])
             frozenset().union(*symptom.diagnosis.through)
     except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
@@ -87,11 +89,13 @@ def _symptoms(index: int, check: CheckResult) -> Iterator[_Symptom]:
             continue
         shared = finding.verdict, id(finding.diagnosis)
         if shared not in found:
-            diagnosis = _undiagnosed(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
+            diagnosis = (
+                _default_diagnosis(check, finding) if finding.diagnosis is UNSET else finding.diagnosis
+            )
             found[shared] = _Symptom(check.checker, finding.verdict, diagnosis)
         found[shared].findings.append((index, place))
-    # A check may rank below its findings, and then its own verdict counts.
-    allowed = _GRAVEST_FIRST[_GRAVEST_FIRST.index(check.verdict) :]
+    # Ignore findings that are more severe than the verdict of their check.
+    allowed = _MOST_SEVERE_FIRST[_MOST_SEVERE_FIRST.index(check.verdict) :]
     yield from (each for each in found.values() if each.verdict in allowed)
     if check.verdict not in (Verdict.PASSED, *(verdict for verdict, _ in found)):
         yield _Symptom(check.checker, check.verdict, Diagnosis(clause="", title=str(check.summary)))
@@ -102,8 +106,8 @@ def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
     return tuple(ExplanationStep(None, str(line)) for line in lines[:STEPS])
 
 
-def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
-    """Return the little that titles and lines say. The lines of an error are a traceback, not an explanation."""
+def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
+    """Build a diagnosis from a finding's title and lines. The lines of an error are a traceback, so omit them."""
     _, *more = (
         each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
     )
@@ -114,8 +118,8 @@ def _undiagnosed(check: CheckResult, first: Finding) -> Diagnosis:
     return Diagnosis(clause="", title=str(first.title), sentence=f"{sentence}.", steps=steps)
 
 
-def _explanation(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
-    """Return the symptom from which this one follows, or None if any part of it is unexplained."""
+def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
+    """Return the symptom that caused this symptom, or None if other symptoms do not fully explain it."""
     if symptom.verdict is not Verdict.FAILED:  # several checks may lack the same evidence
         for other in symptoms[: symptoms.index(symptom)]:
             alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
@@ -143,15 +147,15 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
     root, diagnosis = roots[0], roots[0].diagnosis
     losses = [each for each in symptoms if each.diagnosis.lost]
     loss = next((each.diagnosis for each in (root, *losses) if each.diagnosis.lost), None)
-    shorten = str if root.verdict is Verdict.ERROR else brief
+    abbreviate = str if root.verdict is Verdict.ERROR else brief
     return RootCause(
         verdict=root.verdict,
         checker=root.checker,
         clause=diagnosis.clause,
         key=root.key,
-        title=shorten(diagnosis.title),
-        sentence=shorten(diagnosis.sentence),
-        steps=tuple(replace(step, text=shorten(step.text)) for step in diagnosis.steps),
+        title=abbreviate(diagnosis.title),
+        sentence=abbreviate(diagnosis.sentence),
+        steps=tuple(replace(step, text=abbreviate(step.text)) for step in diagnosis.steps),
         consequences=_consequences(
             each.diagnosis for each in followers if each.diagnosis.title != diagnosis.title
         ),
@@ -177,5 +181,5 @@ def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
     return (*counted, *dict.fromkeys(titles))
 
 
-def _gravity(cause: RootCause) -> tuple[int, int]:
-    return _GRAVEST_FIRST.index(cause.verdict), -sum(map(len, ranges(cause.lost)))
+def _severity(cause: RootCause) -> tuple[int, int]:
+    return _MOST_SEVERE_FIRST.index(cause.verdict), -sum(map(len, ranges(cause.lost)))

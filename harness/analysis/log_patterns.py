@@ -1,4 +1,4 @@
-"""Searches the system's logs for forbidden lines. A match is a violation, whatever the clients saw.
+"""Searches the system's logs for forbidden patterns. Any match is a violation, even if no client was affected.
 
 A panic or a checksum error may appear only in a log. The patterns depend on the system, so the user gives them.
 """
@@ -25,7 +25,10 @@ _LONGEST = 300
 
 
 def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
-    """Search the named logs. Without a match, empty or incomplete logs are inconclusive. Quotes are masked."""
+    """Search logs, given by name, and quote matching lines with their secrets masked.
+
+    If nothing matches but the logs are empty or incomplete, the result is inconclusive.
+    """
     counts = {pattern.pattern: 0 for pattern in patterns}
     examples: dict[str, list[str]] = {pattern.pattern: [] for pattern in patterns}
     lines, cut = 0, []
@@ -74,18 +77,18 @@ def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
 
 
 def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
-    """Return the lines of all logs and all node reports in a run's directory."""
-    kept = {str(path.relative_to(run)): _heard(path) for path in node_events.files(run)}
+    """Return the lines of all logs and all files of node events in a run's directory."""
+    kept = {str(path.relative_to(run)): _event_lines(path) for path in node_events.files(run)}
     return {**logs_in(run / LOGS), **kept}
 
 
-def _heard(path: Path) -> Iterator[str]:
-    for _, heard in json_lines.read(path, node_events.ReportLine):
-        yield LOG_CUT if heard.cut else heard.line
+def _event_lines(path: Path) -> Iterator[str]:
+    for _, record in json_lines.read(path, node_events.ReportLine):
+        yield LOG_CUT if record.cut else record.line
 
 
 def logs_in(directory: Path) -> Mapping[str, Iterable[str]]:
-    """Return a lazy reader for each file in a directory. Links are skipped, because the directory may be untrusted."""
+    """Return a lazy reader for each file in a directory. Symlinks are skipped, because they may be untrusted."""
     paths = sorted(path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
     return {str(path.relative_to(directory)): _lines(path) for path in paths}
 
@@ -95,4 +98,4 @@ def _lines(path: Path) -> Iterator[str]:
         with path.open(encoding="utf-8", errors="backslashreplace") as file:
             yield from file
     except OSError as error:
-        raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
+        raise DamagedError(f"{path}: cannot be read: {error.strerror or error}") from error

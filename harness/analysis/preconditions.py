@@ -1,10 +1,10 @@
-"""Keeps a run in which nothing happened from passing.
+"""Checks that a run tested something, so that a run in which nothing happened cannot pass.
 
-A run is vacuous if no client's write was acknowledged, if an injection or a heal lacks evidence, or if it missed
-a precondition. A vacuous run can show a violation, but can't show that a guarantee holds.
+A run is inconclusive if no client's write was acknowledged, if there is no evidence that a fault took effect or
+was healed, or if a precondition of a step was not met. Such a run can still fail if a checker finds a violation.
 
-Every fault that the user asked for must have had an effect. An optional step, or one that a search drew, may be
-idle, provided that another fault had an effect.
+Every fault that the user requested must have had an effect. An optional or generated fault may be idle (have no
+effect), provided that another fault had an effect.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ from harness.text import plural
 NAME = "soundness"
 
 
-def judge(
+def check_preconditions(
     state: RunState | None,
     injections: Sequence[Injection],
     *,
@@ -34,29 +34,29 @@ def judge(
     recovery_expected: bool = True,
     killed: bool = False,
 ) -> CheckResult:
-    """Return `passed` if the run can prove something, and otherwise `inconclusive` with the reasons.
+    """Return `passed` if the run tested something, and otherwise `inconclusive` with the reasons.
 
-    `acknowledged` counts the clients' writes, and `planned` the steps of the fault plan. `optional` are the ids of
-    the optional steps. `killed` means that the harness left no verdict. `state` is None if the harness was killed
-    before the end of the run.
+    `acknowledged` is the number of acknowledged client writes, and `planned` the number of steps in the fault
+    plan. `optional` contains the ids of the optional steps. `killed` means that the harness was killed before it
+    saved a verdict. `state` is None if the harness was killed before the end of the run.
     """
     findings = (
-        *_of_state(state, acknowledged, killed=killed),
-        *_of_injections(state, injections, planned, optional, generated=generated),
+        *_state_findings(state, acknowledged, killed=killed),
+        *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
             inconclusive_finding(f"a precondition was missed: {each.text}")
             for each in preconditions
             if each.applies and not each.met
         ),
-        *_of_recovery(state, expected=recovery_expected),
+        *_recovery_findings(state, expected=recovery_expected),
     )
     faults = [injection for injection in injections if not injection.compared]
     healed = sum(map(_is_proved, faults))
     idle = sum(injection.idle for injection in faults)
-    sound = f"{plural(acknowledged, 'write')} of clients, {plural(healed, 'fault')} with evidence"
+    passed_summary = f"{plural(acknowledged, 'write')} of clients, {plural(healed, 'fault')} with evidence"
     if idle:
-        sound += f", {idle} idle"
-    summary = findings[0].title if findings else sound
+        passed_summary += f", {idle} idle"
+    summary = findings[0].title if findings else passed_summary
     if len(findings) > 1:
         summary += f", and {len(findings) - 1} more"
     counts = {"injections": len(injections), "proved": healed, "idle": idle}
@@ -66,9 +66,9 @@ def judge(
 def tally(
     planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
-    """Return what became of the planned faults. The plan foresees that the `optional` injections may be idle."""
-    faults = [each for each in injections if not each.compared and not _never_struck(each)]
-    declined = [each for each in injections if _never_struck(each) and OPERATOR_WAITS in str(each.error)]
+    """Count the planned faults by outcome. Idle injections whose ids are in `optional` are not listed as idle."""
+    faults = [each for each in injections if not each.compared and not _never_injected(each)]
+    declined = [each for each in injections if _never_injected(each) and OPERATOR_WAITS in str(each.error)]
     missing = Counter(step.fault for step in planned) - Counter(each.fault for each in (*faults, *declined))
     return FaultTally(
         waited=bool(declined),
@@ -83,23 +83,23 @@ def _is_proved(injection: Injection) -> bool:
     return injection.injection_proven and injection.heal_proven
 
 
-def _never_struck(injection: Injection) -> bool:
+def _never_injected(injection: Injection) -> bool:
     """Return whether a fault found no target, or was not yet due when the run ended."""
     return injection.error is not None and injection.idle and injection.injected_ns is None
 
 
-def _of_state(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
+def _state_findings(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
     if state is None:
         yield inconclusive_finding("the harness was killed before the run was over")
     elif killed:
-        yield inconclusive_finding("the harness was killed before it had judged the run")
+        yield inconclusive_finding("the harness was killed before it had checked the run")
     elif state.interrupted:
         yield inconclusive_finding("the run was interrupted")
     if not acknowledged:
         yield inconclusive_finding("no write of a client was acknowledged")
 
 
-def _of_injections(
+def _plan_findings(
     state: RunState | None,
     injections: Sequence[Injection],
     planned: int,
@@ -110,8 +110,10 @@ def _of_injections(
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for injection in injections:
         if not (injection.idle and (generated or injection.id in optional)):
-            yield from _of_injection(injection, late=_is_late(injection, stopped_ns), generated=generated)
-        yield from _of_heal(injection)
+            yield from _injection_findings(
+                injection, late=_is_late(injection, stopped_ns), generated=generated
+            )
+        yield from _heal_findings(injection)
     faults = [injection for injection in injections if not injection.compared]
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
@@ -121,13 +123,13 @@ def _of_injections(
 
 
 def _is_late(injection: Injection, stopped_ns: int | None) -> bool:
-    """Return whether a fault struck only after the clients had stopped."""
+    """Return whether a fault was injected only after the clients had stopped."""
     return (
         stopped_ns is not None and injection.injected_ns is not None and injection.injected_ns >= stopped_ns
     )
 
 
-def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
+def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
     if state is None or state.stopped_ns is None:
         return
     if state.recovered is False:
@@ -145,9 +147,9 @@ def _of_recovery(state: RunState | None, *, expected: bool) -> Iterator[Finding]
         )
 
 
-def _of_injection(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
+def _injection_findings(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
     what = _label(injection)
-    if _never_struck(injection):
+    if _never_injected(injection):
         yield inconclusive_finding(f"{what} was never injected: {injection.error}")
     elif injection.error is not None:
         yield inconclusive_finding(f"{what} went wrong", injection.error)
@@ -157,12 +159,12 @@ def _of_injection(injection: Injection, *, late: bool, generated: bool) -> Itera
     elif not injection.injection_proven or (
         injection.spared and not (generated or injection.has_effect(Effect.SWITCHED_OVER))
     ):
-        yield inconclusive_finding(f"nothing shows that {what} acted", *_missed(injection.injected))
+        yield inconclusive_finding(f"nothing shows that {what} took effect", *_missed(injection.injected))
     elif late and not generated and not injection.compared:
-        yield inconclusive_finding(f"{what} struck only after the clients had stopped")
+        yield inconclusive_finding(f"{what} was injected only after the clients had stopped")
 
 
-def _of_heal(injection: Injection) -> Iterator[Finding]:
+def _heal_findings(injection: Injection) -> Iterator[Finding]:
     if injection.injected_ns is not None and not injection.heal_proven:
         yield inconclusive_finding(
             f"nothing shows that {_label(injection)} was healed", *_missed(injection.healed)

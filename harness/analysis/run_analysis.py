@@ -1,8 +1,7 @@
-"""Judges a recorded run: `acked run` does so at its end, and `acked check` at any later time.
+"""Analyzes a recorded run: runs the checkers, checks the scenario's expectations, and computes the verdict.
 
-The verdict depends only on what is in the run's directory, so anyone can reproduce it.
-
-Checks a run against the expectations of its scenario.
+`acked run` does this at the end of a run, and `acked check` can repeat it later. The verdict depends only on the
+files in the run's directory, so anyone can reproduce it.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,15 +42,15 @@ from harness.text import plural
 from harness.verdict import Verdict, merge
 
 READING = "reading"
-"""The name of the result which says that the recorded run does not fit into memory."""
+"""The name of the result that is reported when the recorded run does not fit into memory."""
 
 
 def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
-    """Judge a recorded run.
+    """Check a recorded run and return its result.
 
-    The run itself passes `live`. For any other caller, a directory without results means that the harness was
-    killed. A checker that raises gets the verdict `error` and does not hide what the other checkers find.
-    Raises UsageError if the directory holds no run, and DamagedError if a file is damaged.
+    `live` is true if the caller is the run itself. Otherwise, a directory without results means that the harness
+    was killed. A checker that raises an exception gets the verdict `error`, and the other checkers still run.
+    Raises UsageError if the directory contains no run, and DamagedError if a file is damaged.
     """
     scenario, state = recording.scenario, recording.state or RunState()
     if state.skipped is not None:
@@ -68,7 +67,7 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
             verdict = Verdict.ERROR if state.error else check.verdict
             return with_checks(unchecked_result(scenario, state, verdict), [check])
         with blaming_damage(run):
-            result = _judge(run, recording, killed=killed)
+            result = _run_checks(run, recording, killed=killed)
             return replace(
                 result, system=name, version=state.version, server=state.server, settings=state.settings
             )
@@ -96,20 +95,20 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
 
 
 def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
-    """Return the result with more checks, their causes, and the verdict of all."""
+    """Return a copy of `result` with the `new` checks added, and with its causes and verdict updated."""
     checks, causes = grouping.fold(new, result.checks, result.causes)
     verdict = merge((result.verdict, *(check.verdict for check in new)))
     return replace(result, verdict=verdict, checks=checks, causes=causes)
 
 
 def for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
-    """Return the evidence of a recorded run, as checkers take it."""
+    """Convert a recording into the `RecordedRun` that checkers take as input."""
     scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
     if stopped_ns is None:
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     history, reports = recording.history, recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
-        # A new primary may answer for an entry of an older epoch. Only its reported election would tell.
+        # A new primary may acknowledge an entry of an older epoch, which only node events would reveal.
         history = without_positions(history)
     return RecordedRun(
         contract=recording.system.contract().under(recording.injections),
@@ -150,8 +149,8 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
     )
 
 
-def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
-    """Judge the reports that came before the limit on evidence. A violation that they prove must not vanish."""
+def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
+    """Check the node events from before the size limit was reached, so that an early violation is still found."""
     reports = recording.reports
     if reports.cut_ns is None:
         return {}
@@ -168,12 +167,12 @@ def _judge_before_cut(run: RecordedRun, recording: Recording) -> Mapping[str, Ch
     }
 
 
-def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
-    scenario, state, early = recording.scenario, recording.state, _judge_before_cut(run, recording)
+def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult:
+    scenario, state, early = recording.scenario, recording.state, _check_before_truncation(run, recording)
     facts = tuple(dict.fromkeys(step_preconditions.of_run(run, recording)))
     measured = statistics.measure(run.history, run.workload, run.injections, state)
     optional = {number for number, step in enumerate(recording.steps) if step.optional}
-    sound = preconditions.judge(
+    precondition_check = preconditions.check_preconditions(
         state,
         run.injections,
         acknowledged=measured.by_clients,
@@ -184,7 +183,7 @@ def _judge(run: RecordedRun, recording: Recording, *, killed: bool) -> RunResult
         recovery_expected=run.recovery_expected,
         killed=killed,
     )
-    checks = [sound]
+    checks = [precondition_check]
     for check in checking.judge_run(
         run, scenario.checkers, state.installed if state else checking.third_party()
     ):
@@ -232,14 +231,14 @@ def _conclude(
         warnings=(*state.warnings, *cut),
     )
     if state.final_primary is None and (state.error or state.recovered is None):
-        result = replace(result, causes=tuple(_without_echoes(result)))
-    # All figures on losses come from one checker, because other checkers give the same names other meanings.
+        result = replace(result, causes=tuple(_without_redundant_causes(result)))
+    # Take all loss statistics from one checker, because other checkers use the same names with other meanings.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
 
 
-def _without_echoes(result: RunResult) -> Iterator[RootCause]:
-    """Yield the causes of a run that ended early, without the checks that merely lack the rest of the run."""
+def _without_redundant_causes(result: RunResult) -> Iterator[RootCause]:
+    """Yield the causes of a run that ended early, omitting checks that are inconclusive only for that reason."""
     explained = result.error is not None
     for cause in result.causes:
         if not explained or cause.clause or cause.verdict is not Verdict.INCONCLUSIVE:
@@ -263,13 +262,13 @@ def _with_losses(result: RunResult, losses: Mapping[str, Any]) -> RunResult:
 
 
 def check_expectations(expect: Mapping[str, Any], run: RecordedRun, results: Results) -> CheckResult:
-    """Judge a run by a scenario's expectations; `results` are those of the other checkers."""
+    """Check a run against a scenario's expectations. `results` contains the results of the other checkers."""
     answers = {
         name: expectation.answer(value, run, results)
         for name, (expectation, value) in assembly.expectations(expect).items()
     }
     as_expected = sum(answer.verdict is Verdict.PASSED for answer in answers.values())
-    statistics = {figure: value for answer in answers.values() for figure, value in answer.statistics.items()}
+    statistics = {name: value for answer in answers.values() for name, value in answer.statistics.items()}
     summary = f"{as_expected} of {plural(len(answers), 'expectation')} met"
     return result_of("expectations", summary, starmap(_finding, answers.items()), statistics=statistics)
 

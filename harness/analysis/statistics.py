@@ -1,4 +1,4 @@
-"""Measures a run: the number of writes, their latency, the outages, and the recovery time."""
+"""Computes the statistics of a run: the number of writes, their latency, the outages, and the recovery time."""
 
 from array import array
 from collections.abc import Callable, Iterator, Sequence
@@ -23,11 +23,11 @@ OUTAGE_GAPS = 10
 """An outage must also last this many times the median gap."""
 
 OUTAGE_WRITES = 3
-"""During a fault, this many writes in a row without an acknowledgement replace the rule of `OUTAGE_GAPS`."""
+"""During a fault, `OUTAGE_GAPS` does not apply to a gap in which at least this many writes went unacknowledged."""
 
 
 class Statistics(Struct, frozen=True, kw_only=True):
-    """The writes by outcome. Only `by_clients` and `latency` exclude the harness's own writes."""
+    """The statistics of a run's writes. `by_clients` and `latency` exclude the harness's own writes."""
 
     acknowledged: int
     failed_operations: int
@@ -42,7 +42,7 @@ class Statistics(Struct, frozen=True, kw_only=True):
 def measure(
     history: History, workload: Workload, injections: Sequence[Injection], state: RunState | None = None
 ) -> Statistics:
-    """Read the history once and return its figures; holds 17 bytes for each write."""
+    """Compute the statistics in one pass over the history, using 17 bytes of memory per write."""
     import numpy as np
 
     counts = dict.fromkeys(Outcome, 0)
@@ -82,10 +82,10 @@ def measure(
         )
 
     def waited(begin_ns: int, by_ns: int) -> bool:
-        """Return whether a client called a write by `by_ns`, and had no acknowledgement of it at `begin_ns`."""
-        in_vain = np.asarray(unanswered)
+        """Return whether a write that was called by `by_ns` waited in the gap that starts at `begin_ns`."""
+        unanswered_ns = np.asarray(unanswered)
         slow = (called <= by_ns) & (returned > begin_ns)
-        return bool(slow.any() or ((in_vain >= begin_ns) & (in_vain <= by_ns)).any())
+        return bool(slow.any() or ((unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)).any())
 
     acks_ns = np.sort(np.concatenate((returned, np.asarray(own_returns))))
     faults = [
@@ -105,7 +105,7 @@ def measure(
 
 
 def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
-    """Yield the name, start and end of each name's last injection."""
+    """Yield the name, start and end of each named injection. If a name is reused, the last injection counts."""
     if state is None or state.stopped_ns is None:
         return
     for name, injection in {
@@ -133,9 +133,9 @@ def _outages(
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
 
-    The clients worked until `busy_ns`. `unanswered_ns` holds the sorted calls of the unacknowledged writes.
-    If a fault struck as a gap began, the outage starts with that fault. Any other gap may be a pause of the
-    workload, so it counts only if a write `waited` in it.
+    `busy_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted call times of the
+    unacknowledged writes. If a fault was injected near the start of a gap, the outage starts with that fault. Any
+    other gap may be a pause of the workload, so it counts only if `waited` finds a write that was pending in it.
     """
     import numpy as np
 
@@ -150,10 +150,10 @@ def _outages(
         active = [
             each for each in faults if each.from_ns < end and (each.until_ns is None or each.until_ns > begin)
         ]
-        struck = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
-        stalled = long[index] and ((struck and ended) or waited(begin, end - shortest))
+        injected_ns = [each.from_ns for each in active if abs(each.from_ns - begin) <= OUTAGE_NS]
+        stalled = long[index] and ((injected_ns and ended) or waited(begin, end - shortest))
         if stalled or (refused[index] and active):
-            from_ns = max(struck, default=begin)
+            from_ns = max(injected_ns, default=begin)
             names = (f"{each.fault} of {', '.join(each.targets)}".removesuffix(" of ") for each in active)
             yield Outage(
                 from_ns=from_ns,
@@ -164,6 +164,9 @@ def _outages(
 
 
 def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None:
-    """An outage after a heal counts, because a system may depose its primary only then."""
+    """Return the length in seconds of the longest outage since the first fault, or None if one never ended.
+
+    Outages after healing count too, because a system may replace its primary only then.
+    """
     since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
     return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None

@@ -1,7 +1,8 @@
-"""Decides whether a precondition of a step was met, and states the facts.
+"""Evaluates the preconditions of the steps in a scenario, such as "the primary acknowledged a write".
 
-A step waits until the run so far meets its preconditions. The judge later asks the same function about the record.
-No precondition requires misbehaviour: where a server may block, it is enough that clients kept calling.
+During a run, a step waits until its preconditions are met. Afterwards, the analysis evaluates them again on the
+recording, with the same code. No precondition requires the system to misbehave. For example, if a server is
+allowed to block writes, it is enough that clients kept sending them.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -26,17 +27,17 @@ BLOCKED_LATENCIES = 5
 """Writes count as blocked only after this many times their usual latency."""
 
 STEPPED_DOWN_SAMPLES = 2
-"""A primary has stepped down once it has denied its role this many times in a row."""
+"""A primary counts as having stepped down once this many consecutive status samples show another role."""
 
 SILENT_START_S = 15.0
-"""The time allowed for the start of a server that never answers, as some do without their peers."""
+"""The startup time assumed for a server that never answers. Some servers do not answer without their peers."""
 
 CONNECT_S = 0.6
-"""The time that a blank replica gets to ask for its copy, once it answers."""
+"""The time that a replica with a blank disk is given to start copying data, after it first answers."""
 
 
 class Observed(Struct, frozen=True):
-    """What preconditions rest on. `writes` are those of the clients, including the ones that have not returned."""
+    """The data on which preconditions are evaluated. `writes` has the clients' writes, including pending ones."""
 
     injections: Sequence[Injection]
     writes: Collection[Operation]
@@ -44,7 +45,7 @@ class Observed(Struct, frozen=True):
 
 
 def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
-    """Yield the facts about all preconditions of a recorded run, in the order of time."""
+    """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
     steps, injections = recording.steps, {each.id: each for each in run.injections if not each.compared}
     due = [
         (
@@ -70,7 +71,7 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
 def establish(
     precondition: Precondition, injection: Injection, observed: Observed, until_ns: int, *, during: bool
 ) -> Fact | None:
-    """Return the fact about a precondition of an injection by a time. None if it refers to a step that did not happen."""
+    """Evaluate a precondition as of `until_ns`. Return None if it refers to a step that did not happen."""
     named = {each.name: each for each in observed.injections if each.injected_ns is not None}
     if any(name not in named for name in precondition.names):
         return None
@@ -80,18 +81,18 @@ def establish(
     if precondition.after:
         from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
     elif precondition.since or during:
-        from_ns, when = origin.struck_ns, f"after {_label(origin)} had struck"
+        from_ns, when = origin.struck_ns, f"after {_label(origin)} had taken effect"
     if from_ns is None:
         return None
     nodes = named[precondition.of].aimed_at if precondition.of else ()
-    return _CLAIMS[precondition.that](
+    return _EVALUATORS[precondition.that](
         _Window(precondition, injection, observed, nodes, from_ns, until_ns, when)
     )
 
 
 @dataclass(frozen=True)
 class _Window:
-    """The time that a precondition is about, and the `nodes` that it names. `when` describes that time."""
+    """The interval and the nodes to which a precondition refers. `when` describes the interval for messages."""
 
     precondition: Precondition
     injection: Injection
@@ -111,7 +112,7 @@ class _Window:
 
     @cached_property
     def replaced_ns(self) -> int:
-        """When another node first claimed to be the primary, or else the end of the window."""
+        """The time at which another node first reported the primary role, or else the end of the window."""
         claims = (each for each in self.samples if each.role is Role.PRIMARY and each.node not in self.nodes)
         return min((each.at_ns for each in claims), default=self.until_ns)
 
@@ -120,16 +121,16 @@ class _Window:
         return [each for each in self.samples if each.node in self.nodes and each.role is not None]
 
     def up_s(self) -> float:
-        """Return the time since the first answer, or 0 without one."""
+        """Return the seconds since the node first answered a status request, or 0 if it never did."""
         return (self.until_ns - self.answers[0].at_ns) / 1e9 if self.answers else 0.0
 
     def last_offset(self) -> int | None:
-        """Return how far the named node had got before the window, if it said so."""
+        """Return the last offset that the node reported before the window, if any."""
         earlier = (each for each in reversed(self.observed.samples) if each.at_ns < self.from_ns)
         return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
 
     def went_elsewhere(self, write: Operation) -> bool:
-        """Return whether another node got a write. If the client names no node, the roles at that time decide."""
+        """Return whether a write went to another node. If its node is unknown, use the sampled roles."""
         if not self.nodes:
             return False
         return write.node not in self.nodes if write.node else write.call_ns > self.replaced_ns
@@ -160,7 +161,7 @@ class _Window:
     def counted(self, text: str, count: int) -> Fact:
         met = count >= self.precondition.count
         return self.fact(
-            text if met or not count else f"{text}, but it takes {self.precondition.count}", met=met
+            text if met or not count else f"{text}, but the step needs {self.precondition.count}", met=met
         )
 
 
@@ -186,7 +187,7 @@ def _successor(window: _Window) -> Fact:
 
 
 def _tried(window: _Window) -> Fact:
-    """The wait counts from the first write that was open to the last, so idle clients add nothing."""
+    """Check that clients kept trying to write, measured from the first write's call to the last write's end."""
     writes = [
         write
         for write in window.observed.writes
@@ -227,7 +228,7 @@ def _usual_latency_s(window: _Window) -> float:
 
 
 def _stepped_down_s(window: _Window) -> float | None:
-    """Silence is no evidence: a primary whose writes block may be unable to answer."""
+    """Return the seconds until the primary stepped down, or None. Failing to answer does not count."""
     answers = window.answers
     led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
     denials = [each.at_ns for each in answers if each.at_ns > led_ns]
@@ -245,7 +246,7 @@ def _returned(window: _Window) -> Fact:
 
 
 def _ran(window: _Window) -> Fact:
-    """A server's timeouts begin only when it has started, and its first answer shows that."""
+    """Check that a server ran long enough, measured from its first answer, when its timeouts must have begun."""
     wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
@@ -255,7 +256,7 @@ def _ran(window: _Window) -> Fact:
 
 
 def _caught_up(window: _Window) -> Fact:
-    """A replica whose lag is shorter than the window has all that the primary had when the window began."""
+    """Check that a replica caught up, which means that it has everything the primary had at the window's start."""
     met = any(
         each.role in (Role.PRIMARY, Role.REPLICA)
         and (each.offset is not None or window.last_offset() is None)
@@ -266,24 +267,25 @@ def _caught_up(window: _Window) -> Fact:
 
 
 def _rebuilding(window: _Window) -> Fact:
-    """Many servers are silent until their copy is whole, so `seconds` of silence count as copying."""
+    """Check that a node is still copying data. No answer also counts, since many servers are silent meanwhile."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster, so its copy had not begun", met=False)
-    state = "still lacked data that it had before" if had and window.answers else "had shown no whole copy"
+    state = "still lacked data that it had before" if had and window.answers else "had shown no complete copy"
     text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 
 
-def _struck(window: _Window) -> Fact:
+def _took_effect(window: _Window) -> Fact:
     injection = window.injection
-    struck = injection.targets if injection.injection_proven else ()
-    if missed := ", ".join(node for node in injection.aimed_at if node not in struck):
-        return window.fact(f"nothing shows that the server on {missed} met the {injection.fault}", met=False)
-    text = f"the {injection.fault} struck the {'servers' if struck[1:] else 'server'} on {', '.join(struck)}"
-    return window.counted(text, len(struck))
+    affected = injection.targets if injection.injection_proven else ()
+    if missed := ", ".join(node for node in injection.aimed_at if node not in affected):
+        text = f"nothing shows that the {injection.fault} affected the server on {missed}"
+        return window.fact(text, met=False)
+    text = f"the {injection.fault} affected the {'servers' if affected[1:] else 'server'} on {', '.join(affected)}"
+    return window.counted(text, len(affected))
 
 
 def _needed_room(window: _Window) -> Fact:
@@ -293,7 +295,7 @@ def _needed_room(window: _Window) -> Fact:
         return replace(window.fact(text, met=False), applies=False)
     if window.injection.injection_proven and not window.injection.spared:
         return window.fact(f"{nodes} needed room on its full disk", met=True)
-    return _struck(window)
+    return _took_effect(window)
 
 
 def _label(injection: Injection) -> str:
@@ -302,7 +304,7 @@ def _label(injection: Injection) -> str:
     return f"the {injection.fault} of {', '.join(injection.aimed_at)}".removesuffix(" of ")
 
 
-_CLAIMS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
+_EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
     PreconditionKind.ACKNOWLEDGED: _acknowledged,
     PreconditionKind.WRITING: _writing,
     PreconditionKind.TRIED: _tried,
@@ -311,6 +313,6 @@ _CLAIMS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
     PreconditionKind.RAN: _ran,
     PreconditionKind.CAUGHT_UP: _caught_up,
     PreconditionKind.REBUILDING: _rebuilding,
-    PreconditionKind.STRUCK: _struck,
+    PreconditionKind.STRUCK: _took_effect,
     PreconditionKind.NEEDED_ROOM: _needed_room,
 }

@@ -133,7 +133,7 @@ _PHASES = {
     "recover": "waiting for recovery",
     "read": "reading what survived",
     "logs": "fetching the logs",
-    "judge": "judging",
+    "check": "judging",
     "down": "removing the machines",
 }
 

@@ -59,7 +59,7 @@ def feasible(
 
 
 def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
-    """Return the numbers of the steps that `feasible` leaves out, each with the reason."""
+    """Return the index of each step that `feasible` omits, mapped to the reason."""
     return {
         number: why
         for number, step in enumerate(steps)
@@ -69,7 +69,7 @@ def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) ->
 
 
 def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System) -> str | None:
-    """Return one line that says which faults can't run here and why, or None if all of them can."""
+    """Return one line that explains which faults are unsupported and why, or None if all are supported."""
     reasons: dict[str, None] = {}
     for step, fault in plan:
         for capability in fault.needs:
@@ -80,12 +80,12 @@ def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system
 
 
 def describe(capability: Capability) -> str:
-    """Return a capability in words."""
+    """Describe a capability for use in a message."""
     return BUILT_IN.get(capability, f"the capability {capability.__name__}")
 
 
 def offered(capability: Capability, cluster: Cluster, system: System | None) -> bool:
-    """Return whether the cluster, the system or every machine has a capability that is not listed as missing."""
+    """Return whether the cluster, the system or every machine has a capability not in `Cluster.missing`."""
     if not isinstance(capability, type):
         return plugins.implements(system, capability)
     machines: Iterable[Any] = cluster.machines.values()
@@ -103,7 +103,7 @@ def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
 
 
 def _why(capability: Capability, cluster: Cluster, system: System) -> str:
-    """Return why a capability is missing. Advise only backends on which the system can run."""
+    """Explain why a capability is missing. Suggest only backends on which the system can run."""
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(capability.__name__) or neither
     if isinstance(why, Elsewhere) and not system.simulated_program:

@@ -1,10 +1,9 @@
-"""Runs the clients: workers on one event loop that perform the operations of a generator.
+"""Runs the clients, which are asyncio tasks that perform the operations of a generator.
 
-The runner keeps no operations in memory. Each call and each return goes straight to the history file.
+Operations are not kept in memory. Each call and each return is written directly to the history file.
 
-Notices when the harness, and not the system, limits the rate.
-
-All clients share one thread. While that thread never waits for an answer, a faster system would get no more calls.
+All clients share one thread, so the harness itself can become the bottleneck. `watch` detects this saturation
+and records it, so that the measured throughput is not attributed to the system under test.
 """
 
 import asyncio
@@ -27,7 +26,7 @@ from harness.run.session import CallResult, Session
 from harness.scenario.scenario import Condition
 
 QUICK_NS = 1_000_000
-"""A call that fails faster than this did not reach a working node."""
+"""A call that fails faster than this is assumed not to have reached a working node."""
 
 FIRST_BACKOFF_S = 0.002
 LONGEST_BACKOFF_S = 0.05
@@ -36,18 +35,18 @@ ASK_AGAIN_S = 0.001
 """Blocked workers wake this long after a change, so that many changes cause only one wake-up."""
 
 PINNED_EVERY = 4
-"""Of this many workers, one obeys the pins of faults, and one turns to a successor at once."""
+"""While clients are pinned, one in this many workers writes to a pinned node, and one to the new primary."""
 
 GRACE_S = 1.0
-"""The runner abandons a call that has not returned this long after its timeout, and records no result."""
+"""A call that has not returned this long after its timeout is abandoned, and no result is recorded for it."""
 
 
 class ClientRunner:
     """Runs `workers` workers until the generator is exhausted or `stop` is called.
 
     Worker w starts as process w. After each unknown outcome, its process id grows by `workers`. A worker whose
-    calls fail immediately backs off for 2 to 50 ms, so that a dead system does not fill the history with
-    thousands of refusals a second.
+    calls fail immediately backs off for 2 to 50 ms, so that a system that is down does not fill the history with
+    thousands of failed operations per second.
     """
 
     def __init__(self, source: Source, *, run: RunContext, workers: int) -> None:
@@ -77,7 +76,7 @@ class ClientRunner:
             self._giving_up = asyncio.get_running_loop().call_later(wait_s, _wake, self._over)
 
     async def run(self) -> None:
-        """Run all workers to their end.
+        """Run all workers until they finish.
 
         If a worker raises, the runner stops the other workers and raises the same error (see `Session.perform`).
         """
@@ -132,7 +131,7 @@ class ClientRunner:
                 await asyncio.sleep(0)
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
-        """Perform a call as a part of the run's `Traffic`. Most runs save that work."""
+        """Perform a call and track it in the run's `Traffic`. Only runs whose steps need this pay the overhead."""
         run, traffic = self._run, self._run.traffic
         await traffic.allowed.wait()
         write = bool(run.workload.writes(invocation))
@@ -147,24 +146,24 @@ class ClientRunner:
         return answer
 
     def _pin(self, worker: int, invocation: Invocation) -> Invocation:
-        """Send a write to a pinned node. Reads keep their route, because a named node may serve stale ones."""
+        """Redirect some writes while clients are pinned. Reads are not redirected, because they could be stale."""
         pins = self._run.world.pins
-        turn = worker if self._workers > 1 else self.calls  # somebody must write to the successor
+        turn = worker if self._workers > 1 else self.calls  # a single worker alternates between the nodes
         steered = pins and turn % PINNED_EVERY <= 1
         if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
-        if turn % PINNED_EVERY:  # all clients might stay with an old primary that still answers them
+        if turn % PINNED_EVERY:  # otherwise all clients might stay with an old primary that still answers
             return replace(invocation, node=self._successor({pin.node for pin in pins}))
         pin = min(pins, key=lambda each: each.writes)
         pin.writes += 1
         return replace(invocation, node=pin.node)
 
     def _successor(self, pinned: Collection[str]) -> str | None:
-        """Return the primary beside the pinned nodes, if one is known. A simulation has no samples."""
+        """Return a primary that is not pinned, if one is known. A simulation uses the last promotion."""
         run = self._run
         if run.observed:
             return primary_of(
-                {node: said for node, said in run.sampled.items() if said and node not in pinned}
+                {node: status for node, status in run.sampled.items() if status and node not in pinned}
             )
         promotions = [each for each in run.injections.injections if each.has_effect(Effect.PROMOTED)]
         return promotions[-1].targets[0] if promotions and promotions[-1].injection_proven else None
@@ -193,7 +192,7 @@ class ClientRunner:
         return None
 
     async def _sleep(self, worker: int, seconds: float | None) -> None:
-        """Sleep until the time is over or the runner stops. A blocked worker also wakes after a change."""
+        """Sleep for `seconds` or until the runner stops. A blocked worker also wakes when others advance."""
         if self._stopped:
             return
         loop = asyncio.get_running_loop()
@@ -235,16 +234,16 @@ BUSY = 0.9
 """The thread is saturated if it runs, or waits for a CPU, for this fraction of a window."""
 
 REACHED = 0.9
-"""Nothing limited the rate in a window in which the clients made this fraction of the calls that were due."""
+"""The clients count as keeping up if they make this fraction of the calls that the requested rate implies."""
 
 LEAST_WINDOWS = 3
-"""Fewer saturated windows are not reported: the clients' start or a hiccup of the host explains them."""
+"""Saturation is reported only after this many windows, because startup or a brief load spike can cause fewer."""
 
 _SCHEDULER = Path("/proc/thread-self/schedstat")
 
 
 class Usage(Struct, frozen=True, kw_only=True):
-    """A span of time, the clients' calls in it, and how long their thread ran and waited for a CPU."""
+    """The clients' calls during an interval, and how long their thread ran and waited for a CPU."""
 
     seconds: float
     calls: int
@@ -258,7 +257,7 @@ class Usage(Struct, frozen=True, kw_only=True):
         )
 
     def is_saturated(self, rate: float) -> bool:
-        """Return whether the thread kept the calls below `rate`. 0 is unlimited."""
+        """Return whether the thread was too busy to make `rate` calls per second. A rate of 0 means unlimited."""
         behind = not rate or self.calls < REACHED * rate * self.seconds
         return behind and self.cpu_s + self.queued_s >= BUSY * self.seconds
 

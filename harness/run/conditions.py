@@ -1,6 +1,6 @@
-"""Waits for the conditions that the steps of a fault plan name with `when` and `until`, and for their preconditions.
+"""Waits for the conditions (`when`, `until`) and the preconditions of the steps in a fault plan.
 
-Conditions rest on the nodes' statuses and the clients' replies, so they work for any system that states its roles.
+Conditions depend only on node statuses and client replies, so they work for any system that reports its roles.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ ASK_EVERY_S = 0.03
 
 
 async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> None:
-    """Return once a condition holds. The caller limits the time."""
+    """Wait until a condition is true. The caller is responsible for the timeout."""
     match condition:
         case Condition.ACKNOWLEDGED:
             run.writing.clear()
@@ -36,7 +36,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
-    """Return whether the wait for a precondition is over: the run has met it, or never will."""
+    """Return whether a step can stop waiting for a precondition, because it is met or can never be met."""
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     fact = step_preconditions.establish(
         precondition, injection, observed, run.clock.now_ns(), during=injection.injected_ns is not None
@@ -55,7 +55,7 @@ async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
 
 
 async def _new_primary(targets: Targets) -> None:
-    """Wait for a successor of the last known primary. A former primary may still claim an older epoch."""
+    """Wait for a new primary. An old primary that still reports its role in an older epoch does not count."""
     former, epoch = targets.primary, targets.epoch
     while True:
         for node, status in (await targets.statuses()).items():
@@ -66,9 +66,9 @@ async def _new_primary(targets: Targets) -> None:
 
 
 async def _catch_up(run: RunContext, targets: Targets, *, whole: bool) -> None:
-    """Wait until all running nodes have applied what the primary had at first.
+    """Wait until all running nodes have applied everything that the primary had when the wait began.
 
-    Unless the `whole` catch-up is wanted, it suffices that the node which is furthest behind has begun.
+    If `whole` is false, wait only until the node that is furthest behind has begun to catch up.
     """
     goal, first = None, dict[str, int]()
     while True:
@@ -85,6 +85,6 @@ async def _catch_up(run: RunContext, targets: Targets, *, whole: bool) -> None:
 
 
 def _offset(statuses: Mapping[str, NodeStatus], node: str) -> int:
-    """Return how far a node has applied the log, or -1 if it does not say."""
+    """Return the offset up to which a node has applied the log, or -1 if that is unknown."""
     offset = applied_offset(statuses[node]) if node in statuses else None
     return -1 if offset is None else offset

@@ -1,9 +1,7 @@
-"""The context that all phases of a run share.
+"""The state that all phases of a run share.
 
-Lets a step make the clients rest, and tells it when their writes are overdue.
-
-A client that waits for an answer calls nothing new. A fault that strikes busy clients may therefore see no write
-at all that was called while it lasted.
+`RunContext` contains the cluster, the system, the open files and the progress of the run. `Traffic` tracks the
+calls in progress, so that a step can pause the clients while it injects its fault.
 """
 
 import asyncio
@@ -39,14 +37,18 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, FaultStep
 
 SETTLE_S = 0.05
-"""After the last answer, the nodes get at least this long to finish their flushes."""
+"""After the clients have been paused, the nodes get at least this long to finish their flushes."""
 
 OVERDUE = 5
 """A write is overdue once it has taken this many times as long as usual."""
 
 
 class Traffic:
-    """The calls of a run's clients. A worker awaits `allowed`, and then reports `begin` and `end`."""
+    """Tracks the clients' calls. Before each call, a worker awaits `allowed` and then calls `begin`.
+
+    A client that is waiting for a reply makes no new call. If a fault blocks calls that were already in progress,
+    no write may ever start during the fault. A step avoids this by pausing the clients while it injects the fault.
+    """
 
     def __init__(self) -> None:
         self.allowed, self._silent, self._wrote = asyncio.Event(), asyncio.Event(), asyncio.Event()
@@ -56,25 +58,25 @@ class Traffic:
         self._latencies_ns: deque[int] = deque(maxlen=100)
 
     def begin(self, *, write: bool) -> None:
-        """Note that a call begins."""
+        """Record that a call has started."""
         self._calls += 1
         self._silent.clear()
         if write:
             self._wrote.set()
 
     def end(self) -> None:
-        """Note that a call has ended, with any outcome."""
+        """Record that a call has ended, with any outcome."""
         self._calls -= 1
         if not self._calls:
             self._silent.set()
 
     def note_latency(self, latency_ns: int) -> None:
-        """Note how long a write took that was called without a fault."""
+        """Record the latency of a write that was called while no fault was active."""
         self._latencies_ns.append(latency_ns)
 
     @contextlib.asynccontextmanager
     async def rest(self, at_most_s: float) -> AsyncIterator[None]:
-        """Enter once the calls in progress have ended, or hang for `at_most_s`. No call begins before the exit."""
+        """Pause the clients during the block. First wait up to `at_most_s` for the calls in progress to end."""
         self._rests += 1
         self.allowed.clear()
         try:
@@ -90,11 +92,13 @@ class Traffic:
                 self.allowed.set()
 
     async def wait_until_overdue(self, at_most_s: float) -> None:
-        """Wait until the first write after the last rest is overdue, whether or not it has had its answer."""
+        """Wait until the first write after the last pause is overdue, whether or not it has returned."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(at_most_s):
                 await self._wrote.wait()
-                for _ in range(OVERDUE):  # one stall of the host would use up a single sleep
+                for _ in range(
+                    OVERDUE
+                ):  # a single long sleep could elapse entirely while the host is stalled
                     await asyncio.sleep(self._usual_s)
 
     @property
@@ -103,10 +107,10 @@ class Traffic:
 
 
 QUICK_S = 5.0
-"""After an interrupt, recovery, the final reads and the logs each get this long."""
+"""After an interrupt, this is the time limit for each of recovery, the final reads and fetching the logs."""
 
 RECENT_WRITES = 50_000
-"""The harness looks for this many writes on a promoted node. Without a limit, each promotion would cost more."""
+"""How many recent writes are read back from a promoted node. The limit bounds the cost of a promotion."""
 
 T = TypeVar("T")
 
@@ -114,7 +118,7 @@ T = TypeVar("T")
 class RunContext:
     """The cluster, the system, the open files and the progress of one run.
 
-    `faults` has one fault for each step of the scenario. `state` is the part that is saved for the judge.
+    `faults` has one fault for each step of the scenario. The attribute `state` is saved for the analysis.
     """
 
     def __init__(
@@ -132,10 +136,10 @@ class RunContext:
         self.system, self.workload = recording.system, recording.workload
         self.interrupts, self.observer = interrupts, observer
         self.mask = recording.mask
-        """Text from the system passes through this before the run records it."""
+        """Removes secrets. Apply it to all text from the system before recording that text."""
         self.plan = tuple(zip(self.scenario.faults, faults, strict=True))
         self.nodes = self.system.contract().nodes
-        """The nodes that hold data: all machines except a witness."""
+        """The nodes that store data, which are all machines except a witness."""
         self.state = RunState()
         self.evidence = EvidenceRecorder(limit_mb=self.scenario.log_limit_mb, warn=self.warn)
         self.started = asyncio.Event()
@@ -143,9 +147,9 @@ class RunContext:
         self.writing = asyncio.Event()
         """Set when the system has acknowledged a client's write."""
         self.died = asyncio.Event()
-        """Set when the first process dies that no fault has killed."""
+        """Set when a process exits without having been killed by a fault."""
         self.stranger = asyncio.Event()
-        """Set when a server that is not the run's own takes a port of the system."""
+        """Set when a server that does not belong to this run takes one of the system's ports."""
         self.cluster = make_cluster(
             ClusterConfig(
                 names=assembly.node_names(self.scenario.nodes),
@@ -174,7 +178,7 @@ class RunContext:
         self.schedules: list[FaultSchedule] = []
         """The schedules that still need healing."""
         self.steering = steering
-        """The socket of the process that injects the faults and ends the run, in place of the scenario."""
+        """The socket through which another process controls the run, if any. See `harness.run.steering`."""
         self.own_processes = itertools.count(-1, -1)
         """The harness makes its own calls under negative process ids."""
         self.first_writes: deque[Invocation] = deque()
@@ -183,11 +187,11 @@ class RunContext:
         self.written: deque[str] = deque(maxlen=RECENT_WRITES)
         """The keys of the latest acknowledged writes, if the run is `observed`."""
         self.sampled: dict[str, NodeStatus | None] = {}
-        """What each node answered when it was last sampled."""
+        """The latest sampled status of each node, or None for a node that did not answer."""
         self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
-        """The clients' writes by id, and all samples. Only a run that has preconditions keeps them."""
+        """All status samples. Like `writes` (client writes by id), they are kept only for preconditions."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
         self.rejoined_late = False
@@ -200,18 +204,19 @@ class RunContext:
 
     @cached_property
     def traffic(self) -> Traffic:
-        """The calls of the clients, if a step watches them."""
+        """The clients' calls in progress. They are tracked only if a step needs them."""
         return Traffic()
 
     @property
     def observed(self) -> bool:
-        """Whether the harness asks the nodes while the clients work. That would change a simulated history."""
+        """Whether the harness polls the nodes during the run. In a simulation, that would change the history."""
         return not self.simulated
 
     def open_files(self, spool: Spool) -> None:
-        """Start recording. Raises DirectoryError if a file can't be created."""
+        """Start recording. Raises DirectoryError if a file cannot be created."""
         self.spool, origin = spool, self.clock.origin
-        # Judging without reports takes samples of the roles, and only an observed run has them.
+        # Limit the size of node events only in an observed run, where the checkers can fall back on status
+        # samples.
         machines = tuple(self.cluster.machines)
         self.evidence.start(
             spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
@@ -254,8 +259,8 @@ class RunContext:
 
     def mark_inconclusive(self, *reasons: str) -> None:
         """Record why the final reads may not show the final state of the system."""
-        doubts = (self.state.unsettled, *map(self.mask.text, reasons))
-        self.state.unsettled = "; ".join(filter(None, doubts)) or None
+        all_reasons = (self.state.unsettled, *map(self.mask.text, reasons))
+        self.state.unsettled = "; ".join(filter(None, all_reasons)) or None
 
     def save_traceback(self, error: BaseException) -> None:
         """Append a traceback to the error file of the run."""
@@ -275,7 +280,7 @@ class RunContext:
             replace(unexpected_exit, at_ns=at_ns, last_line=self.mask.text(unexpected_exit.last_line)),
         )
         self.died.set()
-        if self.started.is_set() and not self.simulated:  # an earlier death ends the run
+        if self.started.is_set() and not self.simulated:  # an exit during startup is reported as an error
             self.observer.on_warning(unexpected_exit.description)
 
     def _on_stranger(self, message: str) -> None:

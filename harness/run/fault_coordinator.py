@@ -1,8 +1,8 @@
 """Coordinates faults that act on the same node.
 
-Several faults may keep a node down or paused at the same time. The system restarts or resumes only when the last
-fault lets go, so that one fault never revives a node while another fault proves that it is stopped. A power cut
-holds its node until the power is back. A machine that is still off after the last release is therefore lost.
+Several faults may keep a node down or paused at the same time. The node is restarted or resumed only when the
+last of these faults releases it, so that healing one fault never undoes another. A power cut releases its node
+only after restoring the power, so it is an error if a machine is still off after the last release.
 """
 
 import asyncio
@@ -46,17 +46,17 @@ class FaultCoordinator:
             if self._holds[name]:
                 return False
             if isinstance(machine, PowerControl) and not await machine.powered():
-                raise NodeError(f"{name} is off, though no fault keeps it off: the system can't be started")
+                raise NodeError(f"{name} is off, though no fault keeps it off: the system cannot be started")
             if not await self.runs(name):
                 await self.system.start(machine)
             return True
 
     async def runs(self, name: str) -> bool:
-        """Return whether any process runs on a node. A coordinator does not count."""
+        """Return whether a database process runs on a node. A coordinator such as etcd does not count."""
         return bool(await database_pids(self.system, self.cluster.machines[name]))
 
     async def down(self) -> frozenset[str]:
-        """Return the nodes that a fault holds and on which no process runs."""
+        """Return the nodes that a fault keeps down and on which no database process runs."""
         held = tuple(name for name, faults in self._holds.items() if faults)
         running = await together(map(self.runs, held))
         return frozenset(name for name, runs in zip(held, running, strict=True) if not runs)
@@ -82,5 +82,5 @@ class FaultCoordinator:
     def _pausable(self, name: str) -> Pausable:
         machine = self.cluster.machines[name]
         if not isinstance(machine, Pausable):
-            raise HarnessError(f"{name} can't be paused")
+            raise HarnessError(f"{name} cannot be paused")
         return machine

@@ -1,8 +1,8 @@
-"""The phase that reads every written key from every node. The reads go into the history.
+"""The final phase of reads, which reads every written key from every node and records the results in the history.
 
-A node may answer that the data does not exist, for example because its table is gone. That answer is recorded as
-an empty read under two conditions: the node repeats it for each key, and the client is *proven* to look in the
-right place, because it has found data before.
+A node may reply that the data does not exist, for example because its table is gone. A misconfigured client would
+get the same reply. The reply is therefore recorded as an empty read only if the node repeats it for each key, and
+the client has found data before. The parameter `proven` indicates that the second condition is met.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ READ_S = 5.0
 """The minimum timeout of a final read."""
 
 DAMAGE_LINES = 10
-"""The number of lines that a run keeps of what a system's tool has found in a node's files."""
+"""How many lines of output are kept when the system's own tool finds damage in a node's files."""
 
 
 async def read(run: RunContext) -> None:
@@ -40,7 +40,7 @@ async def read(run: RunContext) -> None:
     state = run.state
     with run.phase("read"):
         keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
-        # An earlier successful write also proves that the client looks in the right place.
+        # An earlier successful write also shows that the client is configured correctly.
         proven = proven or (state.recovered is False and state.final_primary is not None)
         reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
         failures = await run.with_grace(reads)
@@ -55,9 +55,9 @@ async def read(run: RunContext) -> None:
 
 
 async def read_promoted(run: RunContext, node: str) -> None:
-    """Read the latest keys on a node right after its promotion, the newest first. A failed read ends the attempt.
+    """Read the most recently written keys from a node that was just promoted. Stop at the first failed read.
 
-    Without these reads, a later crash of the node could hide whether the operator or the crash lost a write.
+    If the node crashes later, these reads show whether a write was lost by the promotion or by the crash.
     """
     async with own_session(run) as session:
         for invocation in run.workload.final_reads(tuple(reversed(dict.fromkeys(run.written))), node):
@@ -78,7 +78,7 @@ def _survey(history: History, workload: Workload) -> tuple[tuple[str, ...], bool
 
 
 async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
-    """Read a node, and let the system check the node's files. Return why that failed, or None."""
+    """Read all keys from a node, and have the system check its files. Return an error message, or None."""
     system, state = run.system, run.state
     try:
         if state.final_primary not in (None, node):
@@ -97,7 +97,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
 
 
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
-    """Read all keys on one node. Return why that failed, or None."""
+    """Read all keys from one node. Return an error message, or None on success."""
     missing: list[Invocation] = []
     async with own_session(run, least_timeout_s=READ_S) as session:
         for invocation in run.workload.final_reads(keys, node):
@@ -112,7 +112,7 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
 
 
 async def _read(invocation: Invocation, session: Session, *, nothing: Reply | None = None) -> CallResult:
-    """Retry a read until the node returns data or says that none exists. Otherwise return the last failure."""
+    """Retry a read until the node returns data or replies that none exists. Otherwise return the last error."""
     loop = asyncio.get_running_loop()
     end, attempts = loop.time() + PATIENCE_S, 1
     answer = await session.perform(invocation, nothing=nothing)
@@ -128,7 +128,7 @@ async def _read(invocation: Invocation, session: Session, *, nothing: Reply | No
 async def _read_missing(
     missing: Sequence[Invocation], node: str, session: Session, *, proven: bool
 ) -> str | None:
-    """Read keys that seem not to exist `SURE` times. Return why that failed, or None."""
+    """Read each apparently missing key up to `SURE` times. Return an error message, or None on success."""
     error = None
     for time in range(SURE if missing else 0):
         if time:
@@ -145,9 +145,7 @@ async def _read_missing(
             proven = proven or _found(answer)
         missing = still
     if missing and not proven:
-        return (
-            f"{node} says that the written data does not exist, but no read has ever found anything: {error}"
-        )
+        return f"{node} reports that the written data does not exist, but no read has ever found anything: {error}"
     return None
 
 

@@ -1,7 +1,8 @@
-"""Tells a driver that hangs from a server that does not answer, and keeps the driver from blocking the run.
+"""Detects database drivers that hang, so that they neither block the run nor look like a failed server.
 
-Every timeout works by cancelling a call. Some drivers never return from a cancelled call. Others return, but keep
-a lock or half an answer, so that every later call times out. Both make a healthy cluster look dead.
+Every timeout works by canceling a call. Some drivers never return from a canceled call. Others return, but keep
+a lock or a partly read reply, so that every later call times out. In both cases a healthy cluster seems to be
+down.
 """
 
 import asyncio
@@ -20,10 +21,10 @@ from harness.tasks import together
 T = TypeVar("T")
 
 YIELD_S = 2.0
-"""The caller waits this long for a cancelled call, and then goes on without it."""
+"""How long the caller waits for a canceled call to end before continuing without it."""
 
 HANG_S = 10.0
-"""A cancelled call hangs if it still runs this long after all faults were healed."""
+"""A canceled call counts as hung if it is still running this long after all faults were healed."""
 
 CURE = "After a cancelled call, drop its connection without waiting, and open a new one for the next call"
 
@@ -31,16 +32,16 @@ _TRIES = 2
 
 
 class Watchdog:
-    """Runs an adapter's calls as tasks, so that it can leave them behind. Slow machines add `patience_s`."""
+    """Runs an adapter's calls as tasks, so that hung calls can be abandoned. `patience_s` extends the timeouts."""
 
     def __init__(self, patience_s: float = 0.0) -> None:
         self._patience_s = patience_s
         self._cancelled: dict[asyncio.Future[Any], str] = {}
 
     def guard(self, system: System) -> None:
-        """Send each later call of the adapter's own public coroutines through `call`, whoever makes it.
+        """Wrap the public coroutine methods that the adapter defines, so that they are invoked through `call`.
 
-        `route` is part of a client's call, which is watched already.
+        `route` is not wrapped, because it runs inside a client's call, which is already monitored.
         """
         for name, function in inspect.getmembers(type(system), inspect.iscoroutinefunction):
             if not name.startswith("_") and name != "route" and function is not vars(System).get(name):
@@ -60,12 +61,12 @@ class Watchdog:
         return task.result()
 
     def expect_end(self, name: str, task: "asyncio.Future[Any]") -> None:
-        """Remember a task whose call of the method `name` has been cancelled."""
+        """Register a task that was canceled while calling the method `name`, for `require_ended` to check."""
         self._cancelled[task] = name
         task.add_done_callback(self._forget)
 
     async def require_ended(self) -> None:
-        """Raise PluginError if a cancelled call does not end. No fault may be active."""
+        """Raise PluginError if a canceled call does not end. Call this only after all faults are healed."""
         if cancelled := dict(self._cancelled):
             await asyncio.wait(cancelled, timeout=HANG_S + self._patience_s)
         for task, name in cancelled.items():
@@ -76,16 +77,16 @@ class Watchdog:
     def _forget(self, task: "asyncio.Future[Any]") -> None:
         del self._cancelled[task]
         if not task.cancelled():
-            task.exception()  # nobody waits for the outcome of a cancelled call
+            task.exception()  # retrieve the exception, so that asyncio does not log it
 
 
 async def require_own_silence(
     system: System, cluster: Cluster, nodes: Sequence[str], readable: Collection[str]
 ) -> None:
-    """Raise PluginError if `status` keeps timing out for a reason other than the node. This may kill servers.
+    """Raise PluginError if `status` keeps timing out because of the adapter. This may kill servers.
 
-    A node is not the reason if it is `readable` for a new client. Nor is it if `status` still times out after a
-    kill, because the kernel then resets and refuses all connections.
+    The adapter is at fault if a new client could read the node (it is in `readable`). It is also at fault if
+    `status` still times out after the server is killed, because the kernel then resets or refuses all connections.
     """
     silent = await together(_keeps_timing_out(system, node) for node in nodes)
     for node in itertools.compress(nodes, silent):
@@ -112,7 +113,7 @@ async def _keeps_timing_out(system: System, node: str) -> bool:
 
 
 async def _times_out(system: System, node: str) -> bool:
-    """Return whether `status` ends by a timeout, be it the harness's or the adapter's own."""
+    """Return whether `status` fails with a timeout, either the harness's or the adapter's own."""
     cause: BaseException | None = None
     try:
         await status_of(system, node)
@@ -124,7 +125,7 @@ async def _times_out(system: System, node: str) -> bool:
 
 
 def _places(task: "asyncio.Future[Any]") -> Iterator[str]:
-    """Yield file and line of each coroutine in which a task waits, the innermost last, except asyncio's own."""
+    """Yield the file and line of each coroutine on a task's stack, innermost last. Skip asyncio's frames."""
     waiting: object = task.get_coro() if isinstance(task, asyncio.Task) else None
     while inspect.iscoroutine(waiting) and (frame := waiting.cr_frame):
         if not frame.f_globals.get("__name__", "").startswith("asyncio."):

@@ -1,4 +1,4 @@
-"""Interrupts of a run: the first signal stops the run in good order, and the second stops it immediately."""
+"""Handles interrupts during a run. The first signal stops the run gracefully, and the second aborts it."""
 
 import asyncio
 import contextlib
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Interrupted(Exception):
-    """`unless` cancelled the work before it was complete."""
+    """Raised when `unless` cancels its work before the work is complete."""
 
 
 class Interrupts:

@@ -1,11 +1,11 @@
-"""Runs the phases in order: up, start, run, heal, recover, read, logs, judge, down.
+"""Executes a run by calling its phases in order: up, start, run, heal, recover, read, logs, check, down.
 
-A final power cut comes after the reads, if the run passes until then. The recovery and the reads are then
-repeated.
+If the scenario has a final power cut and the run has passed so far, the power is cut after the reads. The recovery
+and the reads are then repeated.
 
-Whatever fails, the run heals its faults, judges what it recorded, and then tears down the machines. After the
-first interrupt (Ctrl-C, SIGTERM) it stops the clients and goes through the remaining phases quickly. After the
-second interrupt it only heals and tears down. It does the same when a stranger takes a port of the system.
+Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
+first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
+interrupt, or if an unrelated server takes one of the system's ports, it only heals and tears down.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ def perform(
     observer: Observer | None = None,
     steering: socket.socket | None = None,
 ) -> RunResult:
-    """Run the scenario of a new recording, on the event loop that its machines need.
+    """Run the scenario of a new recording, on the event loop that its backend needs.
 
     The recording's directory must exist, and the caller must have called `enter` on the backend.
     """
@@ -85,10 +85,10 @@ def on_loop_of(backend: Backend, main: Coroutine[Any, Any, T]) -> T:
 
 
 async def execute(run: RunContext) -> RunResult:
-    """Go through all phases and return the result.
+    """Execute all phases and return the result.
 
-    An error during the run is part of the result, and only a violation outranks it. Raises UsageError or
-    DirectoryError if the directory is not writable at the start. A cancelled run still heals and tears down.
+    An error during the run gives the verdict `error`, unless a violation was found. Raises UsageError or
+    DirectoryError if the directory is not writable at the start. A canceled run still heals and tears down.
     """
     files.write_json(run.directory / SCENARIO_FILE, run.scenario)
     if not phases.check_capabilities(run):
@@ -100,7 +100,7 @@ async def execute(run: RunContext) -> RunResult:
         )
     try:
         await _record(run)
-        result = _save(run, _judge(run))
+        result = _save(run, _analyze(run))
     except asyncio.CancelledError:
         run.state.interrupted = True
         _save_state(run)
@@ -157,25 +157,37 @@ async def _recover_and_read(run: RunContext) -> None:
 
 
 async def _passes_so_far(run: RunContext) -> bool:
-    """Judge the run as if it ended now. A power cut could excuse a loss, or mend a node that is stuck or wrong."""
+    """Return whether the run would pass if it ended now.
+
+    This is checked before the final power cut, which could hide a violation by permitting a loss or by restarting
+    a node that is stuck.
+    """
     if run.interrupts.stop.is_set() or run.state.error:
         return False
     run.spool.drain()
     so_far = Recording(run.directory, replace(run.scenario, final_power_cut=False), run.system, run.workload)
     so_far.state = _completed_state(run)
-    judge = partial(analyse, so_far, live=True)
-    with run.phase("judge"):  # in a thread, because an adapter takes a blocked loop for silent nodes
-        result = judge() if run.simulated else await run.with_grace(asyncio.to_thread(judge))
+    analyze_so_far = partial(analyse, so_far, live=True)
+    with run.phase(
+        "check"
+    ):  # use a thread, because a blocked event loop would make the adapter's calls time out
+        result = (
+            analyze_so_far() if run.simulated else await run.with_grace(asyncio.to_thread(analyze_so_far))
+        )
     return result.verdict is Verdict.PASSED and not run.interrupts.stop.is_set()
 
 
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
-    """Withhold the caller's variables until `stack` closes, but not yet from `up`: a login may need them."""
+    """Start the machines and the system, and run the clients.
+
+    The user's environment variables are hidden until `stack` closes. They are still visible during `up`, because
+    logging in to the machines may need them.
+    """
     generator = phases.reserve_writes(run)
     await phases.up(run)
     if not run.simulated and not assembly.is_endpoints(run.scenario.backend):
         stack.enter_context(masking.withhold())
-    if phases.check_capabilities(run):  # some machines learn only now what they lack
+    if phases.check_capabilities(run):  # some backends know their capabilities only after `up`
         await phases.start(run)
         await phases.run_clients(run, generator)
 
@@ -200,7 +212,10 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Record starvation and the nodes' status. A simulation takes samples only for a precondition."""
+    """Run the background tasks: status sampling, CPU starvation detection, and the automatic operator.
+
+    A simulation only samples statuses, and only if a precondition needs them.
+    """
     preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
     if not (run.observed or any(each.sampled for each in preconditions)):
         yield
@@ -221,13 +236,13 @@ async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
                 run.warn(what, error)
 
 
-def _judge(run: RunContext) -> RunResult:
-    """Judge the recording. After a second interrupt, leave that to a later `acked check`."""
+def _analyze(run: RunContext) -> RunResult:
+    """Analyze the recording. After a second interrupt, skip the analysis, which `acked check` can do later."""
     _save_state(run)
     try:
         if run.interrupts.abort.is_set():
             raise KeyboardInterrupt
-        with run.interrupts.blocking(), run.phase("judge"):
+        with run.interrupts.blocking(), run.phase("check"):
             result = analyse(run.recording, live=True)
     except KeyboardInterrupt:
         result = replace(unchecked_result(run.scenario, run.state, Verdict.INCONCLUSIVE), interrupted=True)
@@ -238,7 +253,7 @@ def _judge(run: RunContext) -> RunResult:
 
 
 async def _tear_down(run: RunContext) -> tuple[str, ...]:
-    """Heal, disconnect and stop the machines. A failure is returned as a warning: the verdict stands."""
+    """Heal, disconnect and stop the machines. Errors are returned as warnings and do not change the verdict."""
     try:
         with refuse_stray_cancellation("the end of the machines"):
             async with contextlib.AsyncExitStack() as afterwards:

@@ -1,15 +1,12 @@
-"""Executes the fault plan. Each step becomes one injection, which runs in its own task.
+"""The nemesis, which injects and heals the faults of a scenario at their planned times.
 
-Faults can therefore overlap. A slow injection delays no other fault, except on slow machines and in plans that
-wait for conditions (`order`). Once an injection has begun, the schedule always heals the fault, even after an
-error or an interrupt. A failing fault never stops the run. The error is recorded in the injection, which then
-proves nothing.
+Each step of the fault plan becomes one injection that runs in its own task, so faults can overlap. Once an
+injection has begun, its fault is always healed, even after an error or an interrupt. An error in a fault does not
+stop the run. It is recorded in the injection, which then does not count as having taken effect.
 
-Keeps the steps of a scenario in their order on slow machines, and in plans that wait for conditions.
-
-There an injection may take seconds, and a heal a minute. By the clock, later steps would overtake it, and the run
-would test another scenario. So the scenario's time stands still during each injection and each heal, and while
-they wait for their conditions.
+Normally a slow injection does not delay other steps. On slow backends, and in plans that wait for conditions, one
+step can take so long that later steps would overtake it. `StepOrder` prevents this by stopping the scenario's
+clock while a fault is being injected or healed, and while a step waits for a condition.
 """
 
 import asyncio
@@ -42,7 +39,7 @@ HEAL_S = 30.0
 
 HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
-LOOK_EVERY_S = 0.05
+POLL_S = 0.05
 
 _MISSED = {
     Condition.ACKNOWLEDGED: "no write was acknowledged",
@@ -60,11 +57,7 @@ T = TypeVar("T")
 
 @dataclass
 class FaultSchedule:
-    """Runs step i of the plan as injection `first_id` + i. `patience_s` extends timeouts for slow machines.
-
-    `wait_for` returns once a condition holds. `on_promoted` is awaited for each node that a step has promoted.
-    `meets` says whether an injection need not wait any longer for a precondition.
-    """
+    """Executes a fault plan. Step i of the plan becomes the injection with the id `first_id` + i."""
 
     plan: Sequence[tuple[FaultStep, Fault]]
     world: World
@@ -73,19 +66,23 @@ class FaultSchedule:
     log: InjectionLog
     seed: int
     wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
+    """Waits until a condition is true."""
     patience_s: float = 0.0
+    """The time that is added to timeouts on slow backends."""
     first_id: int = 0
     on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    """Awaited for each node that a step has promoted."""
     meets: Callable[[Precondition, Injection], bool] | None = None
+    """Returns whether an injection can stop waiting for a precondition."""
     rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
-    """Keeps the clients from calling, while a quiet step strikes."""
+    """Pauses the clients while a step with `quiet` injects its fault."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
         self._heal_s = HEAL_S + self.patience_s
         self._in_order = bool(self.patience_s) or any(step.longest_wait_s for step, _ in self.plan)
         self._steps = dict(enumerate(self.plan, self.first_id))
-        self._struck = {id_: asyncio.Event() for id_ in self._steps}
+        self._injected = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._inject_tasks: set[asyncio.Task[tuple[Evidence, ...]]] = set()
@@ -101,13 +98,13 @@ class FaultSchedule:
         self._tasks = [asyncio.create_task(self._whole_injection(id_, start_ns)) for id_ in self._steps]
 
     async def wait_for_faults(self, *, due_by_s: float) -> None:
-        """Wait until each fault that is due has struck or failed."""
+        """Wait until each fault that is planned before `due_by_s` has been injected or has failed."""
         for id_, (step, _) in self._steps.items():
             if step.at_s < due_by_s:
-                await self._struck[id_].wait()
+                await self._injected[id_].wait()
 
     async def reach(self, at_s: float) -> None:
-        """Wait until the scenario's time is `at_s`. If steps keep their order, that includes earlier heals."""
+        """Wait for the faults planned before `at_s`. If steps are kept in order, also wait for earlier heals."""
         await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
 
     async def heal_all(self) -> None:
@@ -132,7 +129,7 @@ class FaultSchedule:
         try:
             await self._injection(id_, *self._steps[id_], start_ns)
         finally:
-            self._struck[id_].set()
+            self._injected[id_].set()
             self._order.end((id_, "inject"))
             self._order.end((id_, "heal"))
 
@@ -149,11 +146,11 @@ class FaultSchedule:
             from_ns=self.clock.now_ns(),
         )
         if ended:
-            self.log.record(_never_struck(blank, "the run ended before it was due"))
+            self.log.record(_never_injected(blank, "the run ended before it was due"))
             return
         try:
             await self._await_preconditions(step.before, step, blank)
-            if not await self._comes_true(step.when, step):
+            if not await self._await_condition(step.when, step):
                 if step.optional:
                     raise NodeError(_describe_miss(step, step.when))
                 blank = _note_miss(blank, step, step.when)
@@ -162,10 +159,10 @@ class FaultSchedule:
             with refuse_stray_cancellation("the search for targets"):
                 found = await unless(self._ending.wait(), self._find(aim, fault, draws))
         except Interrupted:
-            self.log.record(_never_struck(blank, "the run ended before its targets were found"))
+            self.log.record(_never_injected(blank, "the run ended before its targets were found"))
             return
         except NodeError as error:
-            self.log.record(_never_struck(blank, f"no target: {error}"))
+            self.log.record(_never_injected(blank, f"no target: {error}"))
             return
         except Exception as error:
             self.log.record(replace(blank, error=f"no target: {_text(error)}"))
@@ -187,18 +184,18 @@ class FaultSchedule:
                 injection = replace(injection, from_ns=self.clock.now_ns()) if step.quiet else injection
                 injection = await self._inject(injection, fault)
             if injection.injected_ns is not None:
-                self._struck[id_].set()
+                self._injected[id_].set()
                 self._order.end((id_, "inject"))
                 if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
-                    await self._after_promotion(injection)  # an act, which does not last
+                    await self._after_promotion(injection)  # a promotion has no duration
                 elif Effect.SWITCHED_OVER not in (blank.effects or ()):
                     await self._ends_before(_heal_at_s(step), step.for_s)
-                injection = await self._prove(await self._hold(injection, step), fault)
+                injection = await self._collect_evidence(await self._keep_active(injection, step), fault)
         finally:
             await self._heal(injection, fault)
 
-    async def _comes_true(self, condition: Condition | None, step: FaultStep) -> bool:
-        """Wait for a condition, and return whether it holds in time. Raises Interrupted at the run's end."""
+    async def _await_condition(self, condition: Condition | None, step: FaultStep) -> bool:
+        """Wait for a condition, and return whether it became true in time. Raises Interrupted if the run ends."""
         with contextlib.suppress(TimeoutError):
             if condition is not None:
                 async with asyncio.timeout(step.wait_s or WAIT_S):
@@ -209,18 +206,18 @@ class FaultSchedule:
     async def _await_preconditions(
         self, preconditions: tuple[Precondition, ...], step: FaultStep, injection: Injection
     ) -> None:
-        """Wait a bounded time. The step goes ahead in any case, because it may still show a violation."""
+        """Wait for preconditions, up to a limit. The step runs anyway, since it may still find a violation."""
         end_ns = self.clock.now_ns() + step.bound_s(preconditions) * 1e9
         while self.meets and self.clock.now_ns() < end_ns:
             if all(self.meets(each, injection) for each in preconditions if each.awaited):
                 return
-            await unless(self._ending.wait(), asyncio.sleep(LOOK_EVERY_S))
+            await unless(self._ending.wait(), asyncio.sleep(POLL_S))
 
-    async def _hold(self, injection: Injection, step: FaultStep) -> Injection:
-        """Let a fault last until the step's condition holds."""
+    async def _keep_active(self, injection: Injection, step: FaultStep) -> Injection:
+        """Keep a fault active until the step's `during` preconditions and `until` condition are met."""
         try:
             await self._await_preconditions(step.during, step, injection)
-            met = await self._comes_true(step.until, step)
+            met = await self._await_condition(step.until, step)
             return injection if met else _note_miss(injection, step, step.until)
         except Interrupted:
             return injection
@@ -237,7 +234,7 @@ class FaultSchedule:
         await self.targets.until_able(found.nodes, suits)
         return found
 
-    async def _prove(self, injection: Injection, fault: Fault) -> Injection:
+    async def _collect_evidence(self, injection: Injection, fault: Fault) -> Injection:
         search = partial(fault.evidence, self.world, injection.targets)
         try:
             evidence_items = await _within(self._inject_s, search, "the search for evidence")
@@ -293,7 +290,10 @@ class FaultSchedule:
         self.log.record(replace(injection, error="; ".join(filter(None, (injection.error, failure)))))
 
     async def _ends_before(self, at_s: float, seconds: float | None) -> bool:
-        """Wait for the scenario's time `at_s`, `seconds` from now (None: never). Return whether the run ended."""
+        """Wait until the scenario's time is `at_s`, and return whether the run ended first.
+
+        `seconds` is the expected length of the wait. If it is None, wait until the run ends.
+        """
         if self._in_order and seconds is not None:
             with contextlib.suppress(Interrupted):
                 await unless(self._ending.wait(), self._order.reach(at_s))
@@ -329,23 +329,23 @@ def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
     return f"{_MISSED[condition]} within {step.wait_s or WAIT_S:g} s"
 
 
-def _never_struck(injection: Injection, why: str) -> Injection:
+def _never_injected(injection: Injection, why: str) -> Injection:
     return replace(injection, error=why, injected=(idle(why),))
 
 
 def _heal_at_s(step: FaultStep) -> float:
-    """Return the planned time of a heal. It is a little early, so that it precedes a step of the same moment."""
+    """Return the planned time of a heal, made slightly early so that it precedes a step at the same time."""
     return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
 def _without_spared(injection: Injection) -> Injection:
-    """Move the nodes on which the fault was idle from `targets` to `spared`, and add those it also struck."""
+    """Move the nodes on which the fault was idle from `targets` to `spared`, and add other affected nodes."""
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
-    struck = dict.fromkeys(
+    affected = dict.fromkeys(
         (*injection.targets, *(each.node for each in injection.injected if each.shown and each.node))
     )
-    return replace(injection, targets=tuple(node for node in struck if node not in spared), spared=spared)
+    return replace(injection, targets=tuple(node for node in affected if node not in spared), spared=spared)
 
 
 async def _within(seconds: float, action: Callable[[], Awaitable[T]], what: str) -> T:
@@ -365,7 +365,7 @@ def _text(error: Exception) -> str:
 
 
 class StepOrder:
-    """The scenario's time. `moments` gives the planned time of each action, in seconds."""
+    """Keeps actions in their planned order. `moments` maps each action to its planned time in seconds."""
 
     def __init__(self, moments: Mapping[Hashable, float], *, now_s: float) -> None:
         self._loop = asyncio.get_running_loop()
@@ -381,7 +381,7 @@ class StepOrder:
         await asyncio.sleep(self._origin_s + at_s - self._loop.time())
 
     def end(self, action: Hashable) -> None:
-        """Note that an action has ended, or that it will not take place. Idempotent."""
+        """Record that an action has ended or will not take place. Idempotent."""
         if action in self._ended and not self._ended[action].is_set():
             self._origin_s = max(self._origin_s, self._loop.time() - self._moments[action])
             self._ended[action].set()

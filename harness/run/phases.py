@@ -1,4 +1,4 @@
-"""The phases of a run, one function each. The two longest are in `recovery` and `final_reads`."""
+"""The phases of a run, with one function for each. `recovery` and `final_reads` contain two more phases."""
 
 import asyncio
 import contextlib
@@ -28,7 +28,7 @@ from harness.run.targets import SILENT_S, Targets
 from harness.tasks import together
 
 LATE_S = 15.0
-"""The clients run up to this much longer if a fault strikes late, for example on a busy host."""
+"""The clients run up to this much longer if a fault is injected late, for example on a busy host."""
 
 DISCONNECT_S = 5.0
 DOWN_S = 60.0
@@ -68,9 +68,9 @@ async def up(run: RunContext) -> None:
 
 
 async def start(run: RunContext) -> None:
-    """Set up and start the system, and wait until every node has its role and the first write.
+    """Set up and start the system, and wait until every node has its role and has received the first write.
 
-    Raises NodeError as soon as a process dies, or when the scenario's `ready_s` is over.
+    Raises NodeError as soon as a process exits, or after the scenario's `ready_s`.
     """
     with run.phase("start"):
         await unless(run.interrupts.stop.wait(), _start(run))
@@ -150,7 +150,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         state.started_ns, state.cut_short = run.clock.now_ns(), True
         run.started.set()
         schedule.start(state.started_ns)
-        if (overtime_s or not run.simulated) and not run.steering:  # clients that hang don't see the limit
+        if (overtime_s or not run.simulated) and not run.steering:  # hung clients never check the time limit
             watchers.append(asyncio.create_task(_stop_after_faults(run, runner, schedule)))
         try:
             work = Steering(run, schedule).steer(runner, run.steering) if run.steering else runner.run()
@@ -165,7 +165,7 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
 
 
 def new_schedule(run: RunContext) -> FaultSchedule:
-    """Return a schedule of the run's plan that has not started."""
+    """Return a schedule for the run's fault plan. The schedule has not been started."""
     targets = Targets(
         run.system,
         tuple(run.cluster.machines),

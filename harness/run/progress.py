@@ -1,6 +1,6 @@
-"""Measures the progress of a run, and writes it into the run's directory for the live view.
+"""Records the progress of a run in its directory, for the live view and the report's timeline.
 
-Samples the role and the lag of each node, for the live view and the timeline.
+The progress consists of throughput, latency, active faults, and samples of each node's role and replication lag.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ class ProgressLog(Observer):
     @override
     def on_phase(self, name: str) -> None:
         self._phase, self._phase_ns = name, self._clock.now_ns()
-        if name == "judge":  # nobody asks the nodes any more
+        if name == "check":  # the nodes are no longer sampled
             self._nodes.clear()
         self._write()
 
@@ -145,7 +145,7 @@ EVERY_S = 0.25
 
 
 class LagMeter:
-    """Turns statuses into samples. It gives lag as a time, because each system has its own unit of offsets."""
+    """Converts node statuses to samples. Lag is given in seconds, because each system has its own offset unit."""
 
     def __init__(self) -> None:
         self._term: tuple[str, int] | None = None
@@ -195,7 +195,7 @@ def _offset(status: NodeStatus) -> int | None:
 
 
 class ReportedStatus:
-    """Derives samples from the nodes' reports, for a simulation, where a request would change the history."""
+    """Derives status samples from node events. Simulations use it, because polling would change the history."""
 
     def __init__(self, system: System, data_nodes: Collection[str]) -> None:
         self._system, self._data_nodes = system, data_nodes
@@ -203,7 +203,7 @@ class ReportedStatus:
         self._meter, self._sampled_ns = LagMeter(), 0
 
     def take(self, node: str, line: bytes) -> None:
-        """Note a line of a node's output. The judge reports a malformed line."""
+        """Process a line of a node's output. Malformed lines are ignored here, and reported by the analysis."""
         statuses = self._statuses
         with contextlib.suppress(ValueError, KeyError):
             match self._system.report(node, line, 0):
@@ -222,7 +222,7 @@ class ReportedStatus:
                     statuses[node] = replace(statuses[node], role=Role.REPLICA)
 
     def due(self, now_ns: int, active: Iterable[Injection]) -> tuple[StatusSample, ...]:
-        """Return new samples if it is time for them. A node that an active fault has stopped gives no answer."""
+        """Return new samples if they are due. A node that is killed or paused is shown as not answering."""
         if now_ns - self._sampled_ns < EVERY_S * 1e9:
             return ()
         self._sampled_ns = now_ns
@@ -234,7 +234,7 @@ class ReportedStatus:
 async def sample(run: RunContext, file: LineFile) -> None:
     """Record samples from the start of the clients until cancelled.
 
-    A node has at most one open request, and a silent node does not delay the samples of the others.
+    Each node has at most one pending request. A node that does not answer does not delay the other nodes' samples.
     """
     meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
     reported: set[type] = set()
@@ -260,7 +260,7 @@ async def sample(run: RunContext, file: LineFile) -> None:
 
 
 async def _answer(run: RunContext, node: str, reported: set[type]) -> NodeStatus | None:
-    """Return a node's status. A sample must not end a run, so a defect of the adapter gives only a warning."""
+    """Return a node's status. An adapter error gives only a warning, because sampling must not end a run."""
     try:
         status = await ask_when_free(run.system, node)
         return None if status is None else msgspec.convert(msgspec.to_builtins(status), NodeStatus)

@@ -1,9 +1,8 @@
-"""Waits until the system works: before the clients start, and again after the faults.
+"""Waits until the system is ready, both before the clients start and after the faults are healed.
 
-The system counts as ready only when a primary has acknowledged a write. The harness takes these writes from the
-workload, so they are unique, recorded and judged like all other writes.
-
-Tells a replica that catches up from one that stands still, by the statuses of a wait.
+The system is ready when a primary has acknowledged a write. The harness takes these writes from the workload, so
+they are unique, and are recorded and checked like all other writes. While waiting, `NodeProgress` distinguishes
+replicas that are catching up from replicas that are stuck.
 """
 
 import asyncio
@@ -26,11 +25,11 @@ from harness.run.session import SURE, CallResult, Session, own_session
 from harness.run.status import ask, describe
 
 STILL_S = 5.0
-"""A node stands still once it has applied nothing for this long."""
+"""A node counts as stuck once it has applied nothing for this long."""
 
 
 class NodeProgress:
-    """Remembers when each node last advanced. A node without an offset advances while it is `joining`."""
+    """Tracks when each node last made progress. A `joining` node that has no offset counts as making progress."""
 
     def __init__(self, contract: Contract) -> None:
         self._contract = contract
@@ -38,15 +37,15 @@ class NodeProgress:
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
         self._goal = 0
-        """The primary's offset one round ago, or else the longest log. A node that keeps up has reached it."""
+        """The offset that an up-to-date node has reached: the primary's in the previous round, or the highest."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._in_step_s: dict[str, float] = {}
         self._able: tuple[str | None, float] = (None, 0.0)
-        """The primary that has enough replicas for a write, and since when."""
+        """The primary that has enough replicas to acknowledge a write, and since when it has had them."""
 
     def take(self, statuses: Mapping[str, NodeStatus], now_s: float) -> None:
-        """Note the answers of one round."""
+        """Record the statuses from one round of polling."""
         longest = max((each.flushed or 0 for each in self._statuses.values()), default=0)
         self._goal = self._applied(primary_of(self._statuses)) or longest
         self._statuses, self._now_s = statuses, now_s
@@ -68,24 +67,24 @@ class NodeProgress:
             self._able = (primary, now_s)
 
     def able_primary(self, for_s: float) -> str | None:
-        """Return the primary if it has answered for this long, together with enough replicas for a write."""
+        """Return the primary if it and enough replicas for a write have been answering for `for_s` seconds."""
         primary, since_s = self._able
         return primary if self._now_s - since_s >= for_s else None
 
     def catching_up(self) -> dict[str, int | None]:
-        """Return the offsets of the nodes that are behind and do not stand still."""
+        """Return the offsets of the nodes that are behind but are making progress."""
         recent = (node for node, at_s in self._advanced_s.items() if self._now_s - at_s < STILL_S)
         behind = (node for node in recent if node in self._joining or (self._applied(node) or 0) < self._goal)
         return {node: self._applied(node) for node in sorted(behind)}
 
     def out_of_step(self) -> dict[str, int | None]:
-        """Return the offsets of the nodes that are silent, or have applied more or less than the primary."""
+        """Return the offsets of the nodes that do not answer, or whose applied offset is not the primary's."""
         applied = {node: self._applied(node) for node in self._contract.nodes}
         head = applied.get(primary_of(self._statuses) or "", max(filter(None, applied.values()), default=0))
         return {node: own for node, own in applied.items() if node not in self._statuses or own != head}
 
     def standstill_s(self) -> float:
-        """Return the longest time for which a node has been out of step without advancing."""
+        """Return the longest time for which any node has differed from the primary without making progress."""
         since = (max(at_s, self._advanced_s.get(node, at_s)) for node, at_s in self._in_step_s.items())
         return self._now_s - min(since)
 
@@ -101,7 +100,7 @@ CATCH_UP_S = 60.0
 
 
 class DataGone(NodeError):
-    """The primary `node` answers, but insists that the table or bucket of the clients does not exist."""
+    """The primary `node` answers, but repeatedly reports that the clients' table or bucket does not exist."""
 
     def __init__(self, message: str, node: str) -> None:
         super().__init__(message)
@@ -130,7 +129,7 @@ async def write_until_acknowledged(
     pause_s = max(PAUSE_S, deadline_s / max(1, len(writes)))
     statuses: dict[str, NodeStatus] = {}
     complaint = "no write was tried: no node was primary"
-    deniers: list[str] = []
+    absent_replies: list[str] = []
     while (left_s := end - loop.time()) > 0:
         began = loop.time()
         try:
@@ -143,11 +142,11 @@ async def write_until_acknowledged(
                     break
                 if (primary := primary_of(statuses)) is not None and writes:
                     answer = await session.perform(writes.popleft())
-                    flaw = _flaw(answer, primary, statuses[primary], degraded=degraded)
-                    if flaw is None:
+                    reason = _rejection_reason(answer, primary, statuses[primary], degraded=degraded)
+                    if reason is None:
                         return primary
-                    complaint = flaw
-                    deniers = [*deniers, primary] if answer.absent else []
+                    complaint = reason
+                    absent_replies = [*absent_replies, primary] if answer.absent else []
         except TimeoutError:
             break
         await asyncio.sleep(max(0.0, min(began + pause_s, end) - loop.time()))
@@ -157,16 +156,17 @@ async def write_until_acknowledged(
         + (f"; no answer from {silent}" if silent and statuses else "")
         + f"; {complaint}"
     )
-    if len(deniers) >= SURE and len(set(deniers[-SURE:])) == 1:
-        raise DataGone(message, deniers[-1])
+    if len(absent_replies) >= SURE and len(set(absent_replies[-SURE:])) == 1:
+        raise DataGone(message, absent_replies[-1])
     raise NodeError(message)
 
 
 async def wait_for_copies(run: RunContext, write: Invocation, primary: str, deadline_s: float) -> None:
-    """Wait until every replica shows an acknowledged write, so that no fault strikes a half-built cluster.
+    """Wait until an acknowledged write is visible on every replica, so that faults start on a complete cluster.
 
-    Replicas that can't be read, or that apply late by design, are not asked. After the deadline the run goes on
-    with a warning, because a write that never arrives is for the checkers to judge.
+    Replicas are skipped if they cannot be read, or if they are configured to apply writes late. After the
+    deadline, the run continues with a warning, because it is up to the checkers to report a write that never
+    arrives.
     """
     if plugins.implements(run.system, System.open_copy) or run.system.contract().reads.apply_delay_s:
         return
@@ -182,7 +182,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
 
 
 async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
-    """Return why `peek` does not show an element on a node. The history does not get these reads."""
+    """Return why `peek` does not find an element on a node, or "" if it does. These reads are not recorded."""
     reads = [each for each in run.workload.final_reads([element[0]], node) if each.f == "peek"]
     async with own_session(run, least_timeout_s=STATUS_S) as session:
         for read in reads:
@@ -199,9 +199,9 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
 
 
 async def dead_nodes(run: RunContext) -> tuple[str, ...]:
-    """Return the nodes whose server has died by itself, and on which nothing runs that could start it again.
+    """Return the nodes whose server has crashed, and that have no process left that could restart it.
 
-    To wait for them would only cost time, so a simulation has none.
+    Callers use this only to save the time of waiting for those nodes, so the result is empty in a simulation.
     """
     died, dead = (
         set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},
@@ -214,14 +214,14 @@ async def dead_nodes(run: RunContext) -> tuple[str, ...]:
 
 
 async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) -> bool:
-    """Return whether the primary is dead, and only replicas live, which never promote themselves."""
+    """Return whether the primary has crashed and the remaining replicas need a manual promotion."""
     others = {node for node in run.nodes if node not in statuses or statuses[node].role is not Role.REPLICA}
     if not others or run.system.contract().failover.kind is not Failover.MANUAL:
         return False
     return others.issubset(await dead_nodes(run))
 
 
-def _flaw(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
+def _rejection_reason(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
     """Return why a write does not count, or None if `primary` acknowledged it."""
     reply = answer.reply
     if answer.outcome is not Outcome.OK or reply is None:
@@ -231,23 +231,24 @@ def _flaw(answer: CallResult, primary: str, status: NodeStatus, *, degraded: boo
     if reply.degraded and not degraded:
         return "the last write was acknowledged as degraded"
     if status.degraded and not degraded:
-        return f"{primary} said that it goes on with fewer copies"
+        return f"{primary} reported that it is running with fewer copies"
     return None
 
 
 class Settling(NamedTuple):
-    """The result of `settle`: why the nodes disagree, and `settled` and `catching_up` of a `RecordedRun`."""
+    """The result of `settle`. See `RecordedRun` for the meaning of `settled` and `catching_up`."""
 
     complaint: str | None
+    """A description of how the nodes disagree, or None if they agree."""
     settled: bool | None
     catching_up: Mapping[str, int | None] = {}
 
 
 async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -> Settling:
-    """Wait until all nodes have applied the same offset, or until one of them has stood still for `deadline_s`.
+    """Wait until all nodes have applied the same offset, or until a node has made no progress for `deadline_s`.
 
-    The contract's delay of replicas is no standstill. Nodes that advance get up to `CATCH_UP_S` more in all.
-    If the system has no offsets, the wait ends as soon as every node answers.
+    A configured apply delay extends that limit. If all nodes make progress, the wait ends at most `CATCH_UP_S`
+    after `deadline_s`. If the system reports no offsets, the wait ends as soon as every node answers.
     """
     loop, contract = asyncio.get_running_loop(), system.contract()
     progress, began_s = NodeProgress(contract), loop.time()

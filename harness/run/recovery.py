@@ -1,8 +1,8 @@
-"""The phase after the heal: wait until the system acknowledges writes again and its nodes agree.
+"""The recovery phase, which waits after healing until the system acknowledges writes and its nodes agree.
 
-If the contract does not oblige the cluster to elect a primary, the harness acts as the operator and follows
-`harness.api.runbook`. The promotion is recorded as an injection, but it is not a fault: every write that one of
-the compared nodes held must survive it.
+If the contract does not require the cluster to elect a primary by itself, the harness acts as the operator and
+promotes a node, following `harness.api.runbook`. This promotion is recorded as an injection, but it is not a
+fault. It must preserve every write that was stored on any of the nodes that the operator compared.
 """
 
 import asyncio
@@ -38,11 +38,11 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
 REACH_S = 10.0
-"""The operator waits this long for a silent node, and then compares the others without it."""
+"""How long the operator waits for a node that does not answer before it compares the remaining nodes."""
 
 _PAUSE_S = 0.2
 _STEERED_IDS = 10_000
-"""A steered run numbers its faults as they come, so the operator's injections begin here."""
+"""The first id of the operator's injections if another process injects faults, whose number is not known."""
 
 
 async def recover(run: RunContext) -> None:
@@ -70,10 +70,11 @@ async def cut_power(run: RunContext) -> None:
 
 
 async def stand_by(run: RunContext) -> None:
-    """Promote the most advanced node whenever all nodes keep asking for an operator, but not after a recovery.
+    """Act as an on-call operator: promote the most advanced node if all nodes keep reporting `needs_operator`.
 
-    The operator does without a node whose disk is being replaced. Any other silent node may have the newest data,
-    and a cluster may find its quorum again when a cut or a pause ends. So the operator waits for those.
+    Nodes whose disks are being replaced are ignored. The operator waits for any other node that does not answer,
+    because it may have the newest data. It also waits for partitions and pauses to end, because the cluster may
+    then regain its quorum. It does nothing after the recovery phase.
     """
     await run.started.wait()
     loop = asyncio.get_running_loop()
@@ -93,7 +94,7 @@ async def stand_by(run: RunContext) -> None:
 
 
 async def rule_out_adapter(run: RunContext) -> None:
-    """Raise PluginError if the adapter hangs or has crashed. A failed recovery then accuses no server.
+    """Raise PluginError if the adapter hangs or has crashed, so that a failed recovery is not a false positive.
 
     Call this after the final reads, because it may kill servers.
     """
@@ -119,7 +120,7 @@ async def _recover(run: RunContext) -> None:
                 await _await_protection(run, session, end - loop.time())
             settling = await _settle(run, session, max(STILL_S, end - loop.time()))
             state.unsettled, state.settled, state.catching_up = settling
-            state.recovered = True  # only now: a wait that is cut short must leave the outcome unknown
+            state.recovered = True  # set last, so that an interrupted wait leaves the outcome unknown
         except NodeError as error:
             state.recovered, state.final_primary = False, error.node if isinstance(error, DataGone) else None
             run.mark_inconclusive(str(error))
@@ -199,14 +200,14 @@ async def _rescue(run: RunContext) -> bool:
 async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail: str) -> None:
     """Promote the reachable node with the longest log. A failed promotion is recorded in its injection.
 
-    Raises NodeError if the nodes can't be compared, or if there is a primary by now.
+    Raises NodeError if the nodes cannot be compared, or if a node has become the primary in the meantime.
     """
     from_ns, members = run.clock.now_ns(), run.system.contract().copies.required_nodes
     reached = await _reach(run, nodes)
     if (primary := primary_of(reached)) is not None:
         raise NodeError(f"{primary} became the primary in the meantime")
     best = await extremes(MOST_ADVANCED, run.system, reached)
-    # Break a tie in favour of a node that may vote, and then of a member of the sync set.
+    # Break a tie in favor of a node that may vote, and then in favor of a synchronous replica.
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
     if chosen in (ruined := runbook.struck(run.injections.injections, runbook.RUINS)):
         for node in nodes:
@@ -237,7 +238,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
 
 
 def _next_id(run: RunContext) -> int:
-    """Return the id for an injection that is no step of the plan."""
+    """Return the id for an injection that is not a step of the plan."""
     first = _STEERED_IDS if run.steering else len(run.plan)
     return first + sum(each.id >= first for each in run.injections.injections)
 

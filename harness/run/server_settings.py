@@ -1,6 +1,6 @@
-"""Starts one server with a user's configuration, and asks it for its settings.
+"""Starts one server with a user's configuration, and queries its effective settings.
 
-Machines need a process of their own, so `ask` runs this module as a child.
+The local backend needs a process of its own, so `ask` runs this module as a child process.
 """
 
 import asyncio
@@ -50,9 +50,9 @@ class _Reply(Struct):
 
 
 def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configuration:
-    """Return the scenario's configuration with the server's answers. The server runs in the empty `directory`.
+    """Return the scenario's configuration with the server's settings added. `directory` must be empty.
 
-    Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
+    Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
     assert scenario.config is not None, "the question is about a configuration"
     request = msgspec.json.encode(_Request(scenario, hosts, str(directory)))
@@ -76,11 +76,12 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
 
 
 def describe_refusal(config: Configuration, pattern: str, output: str) -> str | None:
-    """Return file, line and reason if a server's output shows that it refuses its settings."""
+    """Return the file, line and reason if a server's output shows that it rejected a setting, or else None."""
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    # Acked tries a left-out option without its value. A `Mask` would hide all that follows `password='`.
+    # Omitted options are tested without their value. Drop the `=`, or `Mask` would hide all text after
+    # `password='`.
     reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}

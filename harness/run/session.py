@@ -1,13 +1,9 @@
-"""Performs the calls of one worker, times them, and records them.
+"""Performs the calls of one worker, applies their timeout, and records them in the history.
 
-Only this module decides outcomes. A reply is OK, `OperationFailed` is FAIL, and a timeout or any other exception
-is INFO. After INFO a request may still be in flight, so the session retires the process: it drops the connections
-and continues under a new process id. With the scenario's `keep_clients`, the new process inherits the clients that
-allow this, as an application keeps its client after an error.
-
-The timeout of one call after another.
-
-It acts as `asyncio.timeout` does, whose timer for each call would take a sixth of the CPU of a write to Redis.
+This is the only module that decides the outcome of an operation. A reply is OK, `OperationFailed` is FAIL, and a
+timeout or any other exception is INFO. After INFO, the request may still be in flight. As in Jepsen, the session
+therefore closes its connections and continues under a new process id. If the scenario sets `keep_clients` and the
+system supports it, the connections are kept, as they would be in an application that continues after an error.
 """
 
 import asyncio
@@ -30,11 +26,11 @@ CLOSE_S = 1.0
 
 
 SURE = 3
-"""The harness believes that data does not exist after the system has said so this many times in a row."""
+"""How many consecutive times the system must reply that data does not exist before the harness accepts that."""
 
 
 class CallResult(Struct, frozen=True, kw_only=True):
-    """The result of a call. `reply` is set if the outcome is OK, `absent` if the client raised DoesNotExist."""
+    """The result of a call. `reply` is set if the outcome is OK. `absent` means that it raised DoesNotExist."""
 
     outcome: Outcome
     reply: Reply | None
@@ -61,7 +57,7 @@ class Session:
         """Make a call, record it, and return the result.
 
         If the client raises DoesNotExist and `nothing` is given, the call succeeds with that reply. The timeout
-        cancels the client, but can't stop a client that ignores cancellation. If the caller is cancelled or the
+        cancels the client, but cannot stop a client that ignores cancellation. If the caller is cancelled or the
         session is abandoned, the call stays in the history without a return.
 
         Raises UsageError if the client lacks the operation or returns no `Reply`, and DirectoryError if the
@@ -102,20 +98,20 @@ class Session:
             run.recorder.ok(id_, return_ns=return_ns, reply=reply, error=error)
         else:
             run.recorder.failed(id_, return_ns=return_ns, outcome=outcome, error=error or "")
-        said = reply or Reply()
+        details = reply or Reply()
         operation = Operation(
             id=id_,
             process=self.process,
             f=invocation.f,
             args=invocation.args,
-            node=said.node or invocation.node,
+            node=details.node or invocation.node,
             call_ns=call_ns,
             return_ns=return_ns,
             outcome=outcome,
-            value=said.value,
-            epoch=said.epoch,
-            offset=said.offset,
-            degraded=said.degraded,
+            value=details.value,
+            epoch=details.epoch,
+            offset=details.offset,
+            degraded=details.degraded,
             error=error,
         )
         run.observer.on_return(operation)
@@ -142,7 +138,7 @@ class Session:
                     system.routed_client(self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
-            # A worker is a task already, and can be abandoned.
+            # Workers need no watchdog, because each already runs in a task that can be abandoned.
             if self.process < 0 and not self._run.simulated:
                 method = partial(self._run.watchdog.call, invocation.f, method)
             reply = await method(*invocation.args)
@@ -168,7 +164,7 @@ class Session:
             await asyncio.wait(self._closing, timeout=CLOSE_S)
 
     def _retire(self) -> None:
-        """Continue as a new process. The harness never keeps the clients of its own calls."""
+        """Continue under a new process id. `keep_clients` does not apply to the harness's own calls."""
         self.process = next(self._processes)
         scenario = self._run.scenario
         if scenario.keep_clients and self.process >= 0:
@@ -199,10 +195,11 @@ def own_session(run: RunContext, *, least_timeout_s: float = 0.0) -> contextlib.
 
 
 class CallTimer:
-    """Cancels a block that lasts `timeout_s`, and raises TimeoutError from it. `expired` then stays set.
+    """A cheaper `asyncio.timeout` for consecutive calls. After a timeout, `expired` is true until the next call.
 
-    With `reuse`, the timer of an earlier block stays, and is set again only when it rings too early. A simulation
-    does without that, so that calls which began at one instant expire in the order in which they began.
+    Creating a timer for each call would take a sixth of the CPU time of a write to Redis. With `reuse`, one timer
+    serves many calls, and is rescheduled when it fires before the current deadline. Simulations do not use
+    `reuse`, so that calls that start at the same instant time out in the order in which they started.
     """
 
     def __init__(self, timeout_s: float, *, reuse: bool) -> None:
@@ -236,9 +233,9 @@ class CallTimer:
             self._timer = None
 
     def _set(self) -> None:
-        self._timer = asyncio.get_running_loop().call_at(self._until_s, self._ring, self._until_s)
+        self._timer = asyncio.get_running_loop().call_at(self._until_s, self._on_timer, self._until_s)
 
-    def _ring(self, set_for_s: float) -> None:
+    def _on_timer(self, set_for_s: float) -> None:
         self._timer = None
         if self._task is None:
             return

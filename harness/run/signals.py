@@ -1,7 +1,7 @@
-"""Handles the signals that ask the process to end, from its start until its exit.
+"""Handles termination signals for the whole lifetime of the process.
 
-The handler is installed once and never replaced, so no signal can fall into a gap. Only its receiver changes: a
-signal raises KeyboardInterrupt until `give` names another receiver.
+The handler is installed once and never replaced, so no signal can be missed. It forwards each signal to the
+current receiver. The initial receiver raises KeyboardInterrupt, and `set_receiver` replaces it.
 """
 
 import signal
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from types import FrameType
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-"""Ctrl-C, the usual request to end, and a closed terminal."""
+"""The signals for Ctrl-C, a termination request, and a closed terminal."""
 
 Receiver = Callable[[], None]
 """Called for each signal, in the main thread, between any two bytecode instructions."""
@@ -38,7 +38,7 @@ def block() -> None:
 
 
 def _interrupt() -> None:
-    # Raise only once, so that a second signal can't interrupt the message about the first.
+    # Raise only once, so that a second signal cannot interrupt the message about the first.
     give(lambda: None)
     raise KeyboardInterrupt
 

@@ -1,4 +1,4 @@
-"""Asks the nodes for their status, and finds the most advanced replica."""
+"""Queries the status of nodes, and finds the most or least advanced replicas."""
 
 import asyncio
 from collections.abc import Iterable, Mapping
@@ -17,14 +17,14 @@ _GIVE_WAY_S = 0.02
 
 @dataclass
 class _OpenRequests:
-    """The requests for one node's status: at most one of `ask_when_free`, or any number of `ask`."""
+    """The pending status requests for one node: at most one from `ask_when_free`, or any number from `ask`."""
 
     sampling: asyncio.Lock = field(default_factory=asyncio.Lock)
     asking: int = 0
 
 
 _open = WeakValueDictionary[tuple[int, str], _OpenRequests]()
-"""By the system's id and the node. An entry lasts only as long as its requests."""
+"""The pending requests, keyed by the system's id and the node. An entry is removed when its requests end."""
 
 
 async def ask(
@@ -50,7 +50,7 @@ async def ask(
 
 
 async def silences(system: System, nodes: Iterable[str]) -> str:
-    """Ask nodes for their status, and return why they give none, as a suffix for a message."""
+    """Query the nodes, and return the errors of those that give no status, as a suffix for a message."""
 
     async def why(node: str) -> str:
         try:
@@ -64,9 +64,9 @@ async def silences(system: System, nodes: Iterable[str]) -> str:
 
 
 async def ask_when_free(system: System, node: str) -> NodeStatus | None:
-    """Ask a node at a time when `ask` does not, because an adapter may have only one connection to the node."""
+    """Query a node while no `ask` is in progress, because an adapter may have only one connection to the node."""
     requests = _open.setdefault((id(system), node), _OpenRequests())
-    while requests.asking:  # noqa: ASYNC110 - a sample is in no hurry
+    while requests.asking:  # noqa: ASYNC110 - a sample is not urgent
         await asyncio.sleep(_GIVE_WAY_S)
     async with requests.sampling:
         return await _status(system, node)
@@ -92,7 +92,7 @@ async def _status(system: System, node: str) -> NodeStatus | None:
 
 
 def applied_offset(status: NodeStatus) -> int | None:
-    """Return how far reads see. A system that does not say so is taken to apply what it stores."""
+    """Return the offset up to which writes are visible to reads. If it is not reported, use the flushed offset."""
     return status.flushed if status.applied is None else status.applied
 
 
@@ -109,8 +109,8 @@ def describe(statuses: Mapping[str, NodeStatus]) -> str:
 async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]) -> tuple[str, ...]:
     """Return the replicas with the most data (`MOST_ADVANCED`) or the least (`LEAST_ADVANCED`).
 
-    A system with `compare` ranks its nodes itself. For any other system the offsets in the statuses decide.
-    Raises NodeError if a node does not answer, or if two nodes can't be compared.
+    If the system implements `compare`, that method ranks the nodes. Otherwise, the offsets in the statuses do.
+    Raises NodeError if a node does not answer, or if two nodes cannot be compared.
     """
     pairs = tuple(combinations(replicas, 2))
     differences = await together(_difference(system, replicas, *pair) for pair in pairs)
@@ -118,14 +118,14 @@ async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]
     for (one, other), difference in zip(pairs, differences, strict=True):
         if difference is None:
             raise NodeError(
-                f"can't determine which node is {role}: the logs of {one} and {other} can't be compared"
+                f"cannot determine which node is {role}: the logs of {one} and {other} cannot be compared"
             )
         if difference:
             beaten.add(other if (difference > 0) is (role == MOST_ADVANCED) else one)
     found = tuple(node for node in replicas if node not in beaten)
     if not found:
         raise NodeError(
-            f"can't determine which node is {role}: each of {', '.join(replicas)} is behind another"
+            f"cannot determine which node is {role}: each of {', '.join(replicas)} is behind another"
         )
     return found
 
@@ -139,9 +139,9 @@ async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: s
 
 
 def _reached(system: System, node: str, status: NodeStatus) -> int:
-    """Return the offset up to which a node certainly holds every entry."""
+    """Return the offset up to which a node is known to have every entry."""
     if status.flushed is None:
         raise NodeError(
-            f"{system.name} can't say how much {node} has: it has no `compare`, nor `flushed` in its status"
+            f"{system.name} cannot report how much {node} has: it has no `compare`, nor `flushed` in its status"
         )
     return max(status.flushed, status.applied or 0)

@@ -1,7 +1,7 @@
-"""Lets another process inject and heal faults while the clients work. The pytest plugin does that.
+"""Lets another process, such as the pytest plugin, inject and heal faults while the clients are running.
 
 The other process sends one request at a time over a packet socket, and closes the socket to end the run. A
-simulation stands still between requests, so the same requests always give the same run.
+simulation does not advance between requests, so the same requests always produce the same run.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ SteeringRequest = InjectRequest | HealRequest | WaitRequest | StatusRequest
 
 
 class SteeringReply(Struct, frozen=True, kw_only=True):
-    """The result of a request. `lacking` says why the machines or the system do not support a fault."""
+    """The result of a request. If a fault is not supported, `lacking` gives the reason."""
 
     injection: Injection | None = None
     statuses: Mapping[str, NodeStatus] = {}
@@ -78,7 +78,7 @@ class Steering:
         self._schedules: list[FaultSchedule] = []
 
     async def steer(self, runner: ClientRunner, channel: socket.socket) -> None:
-        """Run the clients until the socket closes. Then save the faults as a scenario that anybody can run."""
+        """Run the clients until the socket closes. Then save the injected faults as a scenario file."""
         serving = asyncio.create_task(self._serve(channel))
         serving.add_done_callback(lambda _: runner.stop())
         try:

@@ -1,8 +1,8 @@
-"""Resolves the target of a fault to node names, at the moment when the fault fires.
+"""Resolves the target of a fault, such as `primary` or `minority`, to node names when the fault is injected.
 
 Roles come from the current status of the nodes. A primary that does not answer still counts as the primary. If
-the primary is dead or has stepped down, the fault waits for the next one, because a cluster is most fragile just
-after an election. If several nodes fit, a seeded draw chooses among those that the fault can affect.
+the primary has crashed or stepped down, the fault waits for the next primary, because a cluster is most fragile
+just after an election. If several nodes match, a seeded random choice picks among those the fault can affect.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ PRIMARY_WAIT_S = 5.0
 ASK_EVERY_S = 0.1
 
 SILENT_S = 0.1
-"""How long a fault waits for silent nodes once the primary is known. A short wait keeps faults punctual."""
+"""How long to wait for the remaining nodes' statuses once the primary is known. Waiting delays the fault."""
 
 _PRIMARY = ("primary", "last-primary")
 
@@ -67,8 +67,8 @@ class Targets:
     """Resolves the targets of one run, and remembers the targets that steps have named.
 
     `primary` is the initial primary. `runs` and `down` are the methods of `FaultCoordinator`. `sampled` returns
-    the latest sample of each node. It shows a new primary that is too busy to answer within `silent_s`. `ruined`
-    returns the nodes whose disks a fault has struck.
+    the latest sampled status of each node, which reveals a new primary that is too busy to answer within
+    `silent_s`. `ruined` returns the nodes whose disks a fault has damaged or destroyed.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class Targets:
         self._bound[name] = targets
 
     async def statuses(self) -> Mapping[str, NodeStatus]:
-        """Return the statuses of the nodes that answer soon, and remember the primary."""
+        """Return the statuses of the nodes that answer promptly, and update `primary` and `epoch`."""
         within_s = STATUS_S if self.primary is None else self._silent_s
         statuses = await ask(self._system, self._nodes, silent_s=self._silent_s, within_s=within_s)
         if (primary := primary_of(statuses)) is not None:
@@ -116,8 +116,8 @@ class Targets:
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
         """Return the nodes that `target` stands for now.
 
-        Waits up to `PRIMARY_WAIT_S` for a suitable node, for the primary's death if the role needs that, and for
-        a `$name` to be bound. Raises NodeError if the wait is in vain.
+        Waits up to `PRIMARY_WAIT_S` for a suitable node, for the primary to go down if the role requires that, and
+        for a `$name` to be bound. Raises NodeError if the wait times out.
         """
         chosen: set[str] = set()
         found = ResolvedTargets(nodes=())
@@ -136,7 +136,7 @@ class Targets:
             await asyncio.sleep(ASK_EVERY_S)
 
     async def _part(self, part: str, draws: Draws, suits: Suits, before: ResolvedTargets) -> ResolvedTargets:
-        """Resolve one part of `a+b`. A part that is independent of the primary keeps the primary of `before`."""
+        """Resolve one part of `a+b`. If the part does not depend on the primary, keep the primary of `before`."""
         if part.startswith("$"):
             nodes = await _retry(lambda: self._bound_to(part[1:]))
         elif part in self._nodes:
@@ -165,7 +165,7 @@ class Targets:
         return replace(before, nodes=nodes)
 
     async def _unnamed(self) -> tuple[str, ...]:
-        """Return the data nodes that no step has named: awaited replicas first, and the primary last."""
+        """Return the data nodes that no step has named, with synchronous replicas first and the primary last."""
         contract, statuses = self._system.contract(), await self.statuses()
         awaited = {
             *contract.copies.required_nodes,
@@ -191,13 +191,15 @@ class Targets:
                     claims = None if status is None else status.role is Role.PRIMARY
                     return ResolvedTargets(nodes=nodes, primary=self.primary, still_primary=claims)
             if late:
-                raise NodeError(f"for {PRIMARY_WAIT_S:g} s there was no {role} to hit: {describe(statuses)}")
+                raise NodeError(
+                    f"for {PRIMARY_WAIT_S:g} s there was no {role} to target: {describe(statuses)}"
+                )
             await asyncio.sleep(ASK_EVERY_S)
 
     async def _candidates(self, role: str, statuses: Mapping[str, NodeStatus], primary: str) -> Sequence[str]:
-        """Return the nodes that may have a role. If no node claims to be a replica, any other node may be one.
+        """Return the candidates for a role. If no node reports that it is a replica, all non-primaries qualify.
 
-        `replicas` includes the running nodes that are silent or have no role yet, so that none escapes.
+        `replicas` includes running nodes that do not answer or have no role yet, so that the fault misses none.
         """
         if role in _PRIMARY:
             return (primary,)
@@ -225,7 +227,7 @@ class Targets:
         return found or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
-        """Return whether the last primary is gone and will be replaced. A dead primary is still a target."""
+        """Return whether to wait for a new primary. A crashed primary can still be the target `primary`."""
         if role == "last-primary" or self._system.contract().failover.kind is Failover.MANUAL:
             return False
         assert self.primary is not None, "there was one"
@@ -236,7 +238,8 @@ class Targets:
     async def extremes(self, role: str) -> tuple[str, ...]:
         """Return the most or least advanced replicas, once every running node reports that it is a replica.
 
-        An earlier answer could be wrong: the primary may still send entries, and a silent node may be ahead.
+        Comparing earlier could be wrong, because the primary may still be sending entries, and a node that does
+        not answer may be ahead.
         """
         return await _retry(lambda: self._extremes(role))
 
@@ -249,11 +252,11 @@ class Targets:
         if others or not replicas:
             silent = ", ".join(node for node in others if node not in statuses)
             why = f"{silent} did not answer" if silent else describe(statuses)
-            raise NodeError(f"can't determine which node is {role}: {why}")
+            raise NodeError(f"cannot determine which node is {role}: {why}")
         return await extremes(role, self._system, replicas)
 
     async def _new_primary(self) -> str:
-        """Ask all but the primary that the last step found. That one may still claim its role."""
+        """Find a primary other than the one that the last step found, which may still report its old role."""
         others = tuple(node for node in self._nodes if node != self._former)
         statuses = await ask(self._system, others, silent_s=self._silent_s)
         if (primary := primary_of(statuses)) is None:
@@ -261,7 +264,10 @@ class Targets:
         return primary
 
     async def _successor(self, draws: Draws) -> ResolvedTargets:
-        """Return the replica with the longest whole log, if such logs include every acknowledged write."""
+        """Return the replica with the longest intact log.
+
+        Raises NodeError unless enough replicas have intact logs to contain every acknowledged write.
+        """
         contract, absent = self._system.contract(), {self.primary, *await self._down()}
         statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))
         whole = {
@@ -271,7 +277,7 @@ class Targets:
             and (node not in self._ruined() if status.counts is None else status.counts)
         }
         if not contract.meets_holders(whole):
-            why = f"too few replicas have a whole log ({', '.join(whole) or 'none'})"
+            why = f"too few replicas have an intact log ({', '.join(whole) or 'none'})"
             raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
         if group := ReplicaGroup.of(self._system):
             await group.detach(whole)

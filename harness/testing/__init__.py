@@ -1,1 +1,1 @@
-"""The pytest plugin, with which a user's tests run scenarios and steer clusters (docs/how-to/use-pytest.md)."""
+"""The pytest plugin, which lets a user's tests run scenarios and inject faults (docs/how-to/use-pytest.md)."""

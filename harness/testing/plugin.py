@@ -1,7 +1,8 @@
 """The options, the marker, the fixtures and the hooks of the pytest plugin.
 
-A project opts in with `addopts = -p harness.testing.plugin`. Only the fixtures import the rest of Acked, so the
-project's other tests start quickly, and work even if the project has a `nodes` of its own.
+A project enables the plugin with `addopts = -p harness.testing.plugin`. The rest of Acked is imported only when a
+fixture is used. The project's other tests therefore start quickly, and work even if the project has its own
+package called `nodes`.
 """
 
 import os
@@ -23,15 +24,15 @@ _ACKED = pytest.StashKey["Acked"]()
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that choose where the tests run."""
     add = parser.getgroup("acked", "fault injection with Acked").addoption
-    add("--acked-backend", metavar="NAME", help="Use this backend instead: sim, local, ssh, vagrant.")
+    add("--acked-backend", metavar="NAME", help="Override the backend: sim, local, ssh, vagrant.")
     add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-backend=ssh.")
-    add("--acked-seed", metavar="N", type=int, help="Use this seed instead.")
+    add("--acked-seed", metavar="N", type=int, help="Override the seed.")
     add(
         "--acked-results",
         metavar="DIRECTORY",
         type=Path,
         default="runs",
-        help="Keep the runs here. Default: runs",
+        help="Save the runs in this directory. Default: runs",
     )
 
 
@@ -68,13 +69,13 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
 
 @pytest.fixture
 def acked_cluster(acked: "Acked") -> "LiveCluster":
-    """A running cluster with working clients, as the marker `acked` describes it."""
+    """A running cluster with active clients, configured by the marker `acked`."""
     return acked.start()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    """Fail a test that leaves a cluster running, unless the cluster's run passes."""
+    """Finish any cluster that the test left running, and fail the test unless that run passes."""
     __tracebackhide__ = True
     yield
     if _ACKED in item.stash:
@@ -84,13 +85,13 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Attach the pages of a failed test's runs to its output, to JUnit XML, and to pytest-html's report."""
+    """Attach the HTML reports of a failed test's runs to its output, to JUnit XML, and to pytest-html's report."""
     report = yield
     if report.failed and _ACKED in item.stash:
         item.stash[_ACKED].close()
         for page in item.stash[_ACKED].pages():
             item.user_properties.append(("attachment", str(page)))
-            # GitLab and Jenkins look for this form in the output that JUnit XML holds.
+            # GitLab and Jenkins look for this syntax in the captured output in JUnit XML.
             item.add_report_section(
                 report.when,
                 "stdout",

@@ -1,7 +1,7 @@
-"""The objects that a user's test works with.
+"""The objects that the pytest fixtures provide: `Acked`, `LiveCluster` and `FinishedRun`.
 
-Each run is an `acked run` in a child process, because local machines need a process that has no threads and may
-enter new namespaces.
+Each run executes `acked run` in a child process, because the local backend needs a process that has no threads
+and may enter new namespaces.
 """
 
 import contextlib
@@ -80,11 +80,11 @@ class _Child:
                 stdout=stdout,
                 stderr=stderr,
                 pass_fds=[theirs.fileno()],
-                start_new_session=True,  # so that one Ctrl-C arrives once, through `stopping_on_errors`
+                start_new_session=True,  # the child gets Ctrl-C only once, from `stopping_on_errors`
             )
 
     def wait(self) -> None:
-        """End the steering, and wait until the run has healed its faults, judged, and stopped its machines."""
+        """End the run, and wait until it has healed its faults, computed its verdict and stopped its machines."""
         self.channel.close()
         with self.stopping_on_errors():
             self._process.wait()
@@ -115,7 +115,7 @@ class _Child:
 
 
 class LiveCluster:
-    """A running system. Its clients work until `finish`."""
+    """A running cluster into which a test injects faults. Its clients keep working until `finish` is called."""
 
     def __init__(self, child: _Child, base: Path) -> None:
         self._child, self._base = child, base
@@ -123,7 +123,7 @@ class LiveCluster:
         self.finished = False
 
     def wait(self, seconds: float) -> None:
-        """Let the clients work. On simulated machines, time passes only during this class's methods."""
+        """Let the clients work for `seconds`. Simulated time advances only while a method of this class runs."""
         if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
             pytest.fail(f"wait() takes a number of seconds, 0 or more, not {seconds!r}")
         for second in range(int(seconds) + 1):  # between two requests, the run notices if pytest was killed
@@ -134,13 +134,13 @@ class LiveCluster:
         return self._ask(steering.StatusRequest()).statuses
 
     def primary(self) -> str | None:
-        """Return the primary with the highest epoch, or None if no node claims that role."""
+        """Return the primary with the highest epoch, or None if no node reports that role."""
         return primary_of(self.status())
 
     def inject(self, fault: str, target: str | None = None, **options: Any) -> Injection:
-        """Inject a fault as a scenario would, and return when it has struck. It lasts until `heal` or `finish`.
+        """Inject a fault, and return once it is in effect. It lasts until `heal` or `finish` is called.
 
-        Skips the test if the machines do not support the fault, and fails it if the injection fails.
+        Skips the test if the backend does not support the fault, and fails the test if the injection fails.
         """
         if timing := sorted(options.keys() & {"at_s", "for_s"}):
             pytest.fail(f"inject() takes no {timing[0]}: call wait() and heal() instead")
@@ -150,20 +150,20 @@ class LiveCluster:
         return self._injection(steering.InjectRequest(step))
 
     def heal(self, injection: Injection) -> Injection:
-        """Heal a fault, and return its injection with all evidence. Fails the test if the heal fails."""
+        """Heal a fault, and return its injection with all evidence. Fails the test if healing fails."""
         if not any(injection is own for own in self._injections):
             pytest.fail("heal() takes an injection that inject() of the same cluster returned")
         return self._injection(steering.HealRequest(injection.id))
 
     def finish(self) -> FinishedRun:
-        """Stop the clients, heal all faults, read what survived, and return the verdict."""
+        """Stop the clients, heal all faults, read the final state, and return the result."""
         self.finished = True
         return self._child.result()
 
     def _injection(self, request: SteeringRequest) -> Injection:
         reply = self._ask(request)
         if reply.injection is None:
-            if (run := self.finish()).verdict is Verdict.FAILED:  # a skip must not hide it
+            if (run := self.finish()).verdict is Verdict.FAILED:  # a skip must not hide a violation
                 run.assert_passed()
             pytest.skip(str(reply.lacking))
         if reply.injection.error:
@@ -183,21 +183,23 @@ class LiveCluster:
 
 @dataclass(kw_only=True)
 class Acked:
-    """The fixture `acked`. A call's fields replace the `marked` ones, and the `forced` ones replace both."""
+    """The object that the fixture `acked` provides. It runs scenarios and starts clusters."""
 
     test: str
     base: Path
     """The directory of the test's file. Relative paths start here."""
     results: Path
     marked: Mapping[str, Any]
+    """Scenario fields from the test's markers. The arguments of `run` and `start` override them."""
     forced: Mapping[str, Any]
+    """Scenario fields from pytest's command line. They override all other fields."""
     options: Sequence[str]
     """Further options of `acked run`."""
     _children: list[_Child] = field(default_factory=list)
     _clusters: list[LiveCluster] = field(default_factory=list)
 
     def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
-        """Run a scenario to its end. Fails the test if the scenario has a mistake, but not for any verdict."""
+        """Run a scenario and return its result. An invalid scenario fails the test, but a verdict does not."""
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
 
     def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:
@@ -220,7 +222,7 @@ class Acked:
             child.wait()
 
     def pages(self) -> list[Path]:
-        """Return the pages of the runs that have ended."""
+        """Return the paths of the HTML reports of the runs that have ended."""
         return [child.directory / REPORT_FILE for child in self._children if child.directory]
 
     def __repr__(self) -> str:
@@ -253,7 +255,7 @@ def _parse(content: scenario_file.Content, source: str, fields: Mapping[str, Any
 
 @contextlib.contextmanager
 def _failing() -> Iterator[None]:
-    """Fail the test with the message of an error of Acked, without the harness's traceback."""
+    """Turn an AckedError into a test failure that shows the message without a traceback."""
     try:
         yield
     except AckedError as error:

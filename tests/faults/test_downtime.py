@@ -161,7 +161,7 @@ def test_a_machine_that_did_not_get_its_power_back_is_tried_again() -> None:
     run(scenario)
 
 
-def test_a_power_cut_of_a_machine_that_is_already_off_proves_nothing_and_leaves_it_off() -> None:
+def test_a_power_cut_of_a_machine_that_is_already_off_is_idle_and_leaves_it_off() -> None:
     async def scenario() -> None:
         world, one, other = FakeWorld(), PowerCut({}), PowerCut({})
         await one.inject(world, N1)
@@ -196,7 +196,7 @@ def test_a_kill_is_idle_if_nothing_runs() -> None:
     run(scenario)
 
 
-def test_a_power_cut_takes_the_memory_that_a_kill_has_left() -> None:
+def test_a_power_cut_destroys_the_memory_that_a_kill_has_left() -> None:
     async def scenario() -> None:
         world, kill, cut = FakeWorld(), Kill({}), PowerCut({})
         await kill.inject(world, N1)
@@ -207,7 +207,7 @@ def test_a_power_cut_takes_the_memory_that_a_kill_has_left() -> None:
     run(scenario)
 
 
-def test_the_heal_fails_if_the_system_dies_at_its_start() -> None:
+def test_the_heal_fails_if_the_system_crashes_at_its_start() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Kill({})
 
@@ -282,7 +282,7 @@ def test_one_fault_at_a_time_replaces_a_disk(monkeypatch: pytest.MonkeyPatch) ->
     run(scenario)
 
 
-def test_a_wipe_that_was_cut_short_is_done_again_at_the_heal() -> None:
+def test_a_wipe_that_was_interrupted_is_done_again_at_the_heal() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), DiskLoss({})
         world["n1"].fails.add("wipe")

@@ -29,7 +29,7 @@ def all_shown(evidence_items: tuple[object, ...]) -> bool:
     return bool(evidence_items) and all(evidence.shown for evidence in evidence_items)  # type: ignore[attr-defined]
 
 
-def test_a_partition_is_proved_by_probes_and_by_the_traffic_that_it_dropped() -> None:
+def test_a_partition_is_confirmed_by_probes_and_by_the_traffic_that_it_dropped() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Partition({"shape": "primary-cut-off"})
         assert all_shown(await fault.inject(world, N1))
@@ -46,13 +46,13 @@ def test_a_partition_is_proved_by_probes_and_by_the_traffic_that_it_dropped() ->
     run(scenario)
 
 
-def test_a_partition_that_leaks_is_not_proved() -> None:
+def test_a_partition_that_leaks_lacks_evidence() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Partition({"shape": "isolated"})
         world.net.leaks = True
         closed, opened = await fault.inject(world, N1)
         assert not closed.shown
-        assert closed.what == "pings say otherwise than cut: n1 - n2, n1 - n3"
+        assert closed.what == "pings show that these links are not cut: n1 - n2, n1 - n3"
         assert opened.shown
 
     run(scenario)
@@ -70,12 +70,12 @@ def test_links_that_should_be_open_but_are_blocked_are_reported(monkeypatch: pyt
         assert not opened.shown
         (healed,) = await fault.heal(world, N1)
         assert not healed.shown
-        assert healed.what == "pings say otherwise than open again: n1 - n2, n1 - n3"
+        assert healed.what == "pings show that these links are not open again: n1 - n2, n1 - n3"
 
     run(scenario)
 
 
-def test_a_shape_that_cuts_nothing_proves_nothing() -> None:
+def test_a_shape_that_cuts_nothing_is_idle() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(2), Partition({"shape": "majority-ring"})
         (evidence,) = await fault.inject(world, N1)
@@ -151,7 +151,7 @@ def test_heal_of_a_partition_succeeds_after_a_cancelled_injection() -> None:
     assert any(asyncio.run(scenario(steps)) for steps in itertools.count(1))
 
 
-def test_a_pause_is_proved_only_while_the_node_stays_stopped_until_the_heal() -> None:
+def test_a_pause_is_confirmed_only_while_the_node_stays_stopped_until_the_heal() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Pause({})
         assert all_shown(await fault.inject(world, N1))
@@ -217,7 +217,7 @@ def test_a_node_killed_during_a_pause_starts_only_after_it() -> None:
     run(scenario)
 
 
-def test_a_pause_is_not_proved_by_processes_that_started_meanwhile() -> None:
+def test_a_pause_gets_no_evidence_from_processes_that_started_meanwhile() -> None:
     async def scenario() -> None:
         world, pause = FakeWorld(), Pause({})
         assert all_shown(await pause.inject(world, N1))
@@ -229,7 +229,7 @@ def test_a_pause_is_not_proved_by_processes_that_started_meanwhile() -> None:
     run(scenario)
 
 
-def test_a_resume_is_proved_though_the_node_is_briefly_seen_stopped(
+def test_a_resume_is_confirmed_though_the_node_is_briefly_seen_stopped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(looks: int) -> None:
@@ -243,7 +243,7 @@ def test_a_resume_is_proved_though_the_node_is_briefly_seen_stopped(
         assert all_shown(await pause.heal(world, N1)) is (looks < 99)
 
     asyncio.run(scenario(4))
-    monkeypatch.setattr(process, "_GOES_ON_S", 0)
+    monkeypatch.setattr(process, "_RESUME_WAIT_S", 0)
     asyncio.run(scenario(99))
 
 
@@ -260,7 +260,7 @@ def test_a_resume_that_failed_is_tried_again() -> None:
     run(scenario)
 
 
-def test_a_pause_is_idle_without_processes_but_stays_proved_after_a_kill() -> None:
+def test_a_pause_is_idle_without_processes_but_stays_confirmed_after_a_kill() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Pause({})
         await fault.inject(world, N1)
@@ -302,7 +302,7 @@ def test_slowing_is_seen_however_few_stops_there_were(looks: int) -> None:
     run(scenario)
 
 
-def test_slow_is_idle_on_a_paused_or_dead_node() -> None:
+def test_slow_is_idle_on_a_paused_or_crashed_node() -> None:
     async def scenario() -> None:
         world, pause, kill = FakeWorld(), Pause({}), Kill({})
         await pause.inject(world, N1)
@@ -341,19 +341,19 @@ def test_a_slow_fault_that_broke_off_is_reported_and_healed() -> None:
         await fault.inject(world, N1)
         (evidence,) = await fault.evidence(world, N1)
         assert not evidence.shown and not evidence.idle
-        assert evidence.what == "n1: the slowing broke off: n1: pause failed"
+        assert evidence.what == "n1: the slowdown failed: n1: pause failed"
         assert all_shown(await fault.heal(world, N1))
 
     run(scenario)
 
 
-def test_a_promotion_is_proved_by_the_node_itself() -> None:
+def test_a_promotion_is_confirmed_by_the_node_itself() -> None:
     async def scenario() -> None:
         world, fault = FakeWorld(), Promote({"force": True})
         (evidence,) = await fault.inject(world, ("n2",))
         assert world.sut.promoted == ("n2", True)
         assert evidence.shown
-        assert evidence.what == "n2 says that it is the primary, epoch 2"
+        assert evidence.what == "n2 reports that it is the primary, epoch 2"
         (healed,) = await fault.heal(world, ("n2",))
         assert healed.shown
         for targets in ((), ("n1", "n2")):
@@ -363,7 +363,7 @@ def test_a_promotion_is_proved_by_the_node_itself() -> None:
     run(scenario)
 
 
-def test_a_promotion_that_the_node_does_not_confirm_is_not_proved(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_promotion_that_the_node_does_not_confirm_lacks_evidence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(operator, "_PROMOTED_S", 0)
 
     async def scenario() -> None:
@@ -409,7 +409,7 @@ class Starting:
 def test_a_node_that_is_just_starting_is_promoted_once_it_answers(
     monkeypatch: pytest.MonkeyPatch, ready: int
 ) -> None:
-    monkeypatch.setattr(operator, "_ASK_EVERY_S", 0)
+    monkeypatch.setattr(operator, "_POLL_S", 0)
 
     async def scenario() -> None:
         world = FakeWorld()
@@ -437,7 +437,7 @@ def test_a_node_that_never_answers_is_not_waited_for_for_ever(monkeypatch: pytes
 
 
 @pytest.mark.parametrize(("answered_s", "shown"), [(1000.02, True), (1000.019, False)])
-def test_a_delay_is_proved_on_a_clock_of_whole_milliseconds(answered_s: float, shown: bool) -> None:
+def test_a_delay_is_confirmed_on_a_clock_of_whole_milliseconds(answered_s: float, shown: bool) -> None:
     """The clock of uvloop is such a clock, and 1000.02 - 1000 is less than 0.02."""
 
     async def inject() -> tuple[Evidence, ...]:

@@ -1,4 +1,4 @@
-"""Each fault on real machines, with a trivial system, looked at by other means than the fault's own proofs."""
+"""Each fault on real machines, with a trivial system, verified by other means than the fault's own evidence."""
 
 import asyncio
 import errno
@@ -178,7 +178,7 @@ async def idle(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("ip", [4, 6])
-def test_a_partition_of_silent_nodes_is_not_proved(tmp_path: Path, ip: int) -> None:
+def test_a_partition_of_silent_nodes_lacks_evidence(tmp_path: Path, ip: int) -> None:
     on_cluster(idle, tmp_path, ip=ip)
 
 
@@ -362,7 +362,7 @@ async def power(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.needs("power cuts")
-def test_a_power_cut_takes_unflushed_data(tmp_path: Path) -> None:
+def test_a_power_cut_destroys_unflushed_data(tmp_path: Path) -> None:
     on_cluster(power, tmp_path)
 
 

@@ -1,4 +1,4 @@
-"""What a scenario can bring along: methods of its system, faults by path, and a guarantee beyond the contract."""
+"""Extensions in a scenario: methods of its system, faults by path, and a guarantee beyond the contract."""
 
 import json
 from pathlib import Path
@@ -21,7 +21,7 @@ class Mine(ReferenceSystem):
         return f"{word} from {node}"
 
     async def spread(self, node):
-        return {node: "struck", "n3": "struck as well"}
+        return {node: "affected", "n3": "affected as well"}
 
     async def refuse(self, node):
         raise OperationFailed("nothing waits")
@@ -57,7 +57,7 @@ def test_the_answer_of_the_method_is_the_evidence_and_the_system_declares_the_ef
     assert injection["effects"] == ["slowed"]
 
 
-def test_a_method_may_name_further_nodes_that_it_struck(tmp_path: Path) -> None:
+def test_a_method_may_name_further_nodes_that_it_affected(tmp_path: Path) -> None:
     assert run(tmp_path, "operate: {method: spread}, target: n2") == 0
     assert result(tmp_path)["injections"][0]["targets"] == ["n2", "n3"]
 
@@ -67,7 +67,7 @@ def test_an_operator_method_without_evidence_is_no_pass(method: str, tmp_path: P
     assert run(tmp_path, f"operate: {{method: {method}}}") == 2
 
 
-def test_a_cut_is_proved_from_the_start_of_its_probe(tmp_path: Path) -> None:
+def test_a_cut_is_confirmed_from_the_start_of_its_probe(tmp_path: Path) -> None:
     run(tmp_path, "partition: {shape: isolated}, target: n3")
     (injection,) = result(tmp_path)["injections"]
     assert (

@@ -5,7 +5,7 @@ import pytest
 
 from faults.clock import ClockDrift, ClockJump
 from faults.disk import BitRot, DiskFull, DiskLoss, FlushError, LyingFlush, SlowDisk
-from faults.network import AIMS, Partition, Shape
+from faults.network import DEFAULT_TARGETS, Partition, Shape
 from faults.operator import Promote
 from faults.packets import Clog, Flaky, Reset
 from faults.power import PowerCut
@@ -106,4 +106,4 @@ def test_faults_are_found_by_name_and_say_what_they_need(name: str, needs: type,
 
 @pytest.mark.parametrize("shape", Shape)
 def test_the_default_target_of_a_partition_follows_its_shape(shape: Shape) -> None:
-    assert Partition({"shape": shape.value}).target() == AIMS[shape]
+    assert Partition({"shape": shape.value}).target() == DEFAULT_TARGETS[shape]

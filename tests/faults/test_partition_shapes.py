@@ -6,7 +6,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from faults.network import AIMS, Direction, Shape, cut_links, shaped
+from faults.network import DEFAULT_TARGETS, Direction, Shape, cut_links, shaped
 from harness.api.machine import CLIENTS, Link
 
 NODES = st.integers(2, 12).map(lambda count: tuple(f"n{index}" for index in range(1, count + 1)))
@@ -77,7 +77,7 @@ def test_isolated_nodes_see_nobody_and_the_others_see_each_other(
 
 
 @given(NODES, SEEDS)
-def test_a_primary_that_is_cut_off_reaches_nobody_at_all(nodes: tuple[str, ...], seed: int) -> None:
+def test_a_primary_that_is_isolated_reaches_nobody_at_all(nodes: tuple[str, ...], seed: int) -> None:
     links = cut_links(Shape.PRIMARY_CUT_OFF, nodes, nodes[:1], seed=seed)
     assert links == {
         link for other in (*nodes[1:], CLIENTS) for link in ((nodes[0], other), (other, nodes[0]))
@@ -141,4 +141,4 @@ def test_different_seeds_draw_different_links_for_a_shape(shape: Shape) -> None:
 
 
 def test_every_shape_has_a_default_target() -> None:
-    assert set(AIMS) == set(Shape)
+    assert set(DEFAULT_TARGETS) == set(Shape)

@@ -67,7 +67,7 @@ def simulate(
 
 @pytest.mark.parametrize("target", sample(["primary", "replica"], ["primary"]))
 @pytest.mark.parametrize("name", [*NAMES, "flush-stall"])
-def test_each_fault_takes_effect_heals_and_causes_no_false_accusation(
+def test_each_fault_takes_effect_heals_and_causes_no_false_positive(
     tmp_path: Path, name: str, target: str
 ) -> None:
     result = simulate(tmp_path, FaultStep(fault=name, target=target, at_s=0.5, for_s=6), time_limit_s=8)
@@ -94,7 +94,7 @@ def test_no_write_is_called_and_acknowledged_while_all_flushes_are_stalled(
     assert called and all(each["return"] >= until_ns for each in called if each["outcome"] == "ok")
 
 
-def test_a_stall_strikes_though_nothing_is_flushed(tmp_path: Path) -> None:
+def test_a_stall_takes_effect_though_nothing_is_flushed(tmp_path: Path) -> None:
     async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, "flush-stall")({})
         await fault.inject(world, ("n1",))
@@ -144,7 +144,7 @@ def test_a_node_that_another_fault_takes_down_meanwhile_is_started_in_the_end(
     assert result.unexpected_exits == ()
 
 
-@pytest.mark.parametrize("at_s", [1.2, 2], ids=["struck while it waited", "struck after that"])
+@pytest.mark.parametrize("at_s", [1.2, 2], ids=["injected while it waited", "injected after that"])
 def test_a_power_cut_that_missed_its_step_does_not_restore_the_power_of_another(
     tmp_path: Path, at_s: float
 ) -> None:
@@ -188,7 +188,7 @@ def test_a_node_that_has_forgotten_its_epoch_begins_a_later_one_unless_its_clock
     result = simulate(tmp_path, *steps, mode=Mode.ASYNC, failover="manual", time_limit_s=11)
     assert all(injection.injection_proven for injection in result.injections)
     statistics = next(check.statistics for check in result.checks if check.checker == "durability")
-    assert statistics["lost"] > 0, "there is something to judge"
+    assert statistics["lost"] > 0, "there is something to check"
     assert (statistics["unproved"] > 0) is set_back
     assert result.verdict is (Verdict.INCONCLUSIVE if set_back else Verdict.PASSED)
 
@@ -231,7 +231,7 @@ def test_of_two_generated_kills_the_one_that_found_nothing_is_idle(tmp_path: Pat
 
 
 @pytest.mark.parametrize("name", ["kill", "pause", "slow", "power-cut"])
-def test_a_node_that_is_down_is_struck_as_soon_as_it_is_back(tmp_path: Path, name: str) -> None:
+def test_a_node_that_is_down_is_targeted_as_soon_as_it_is_back(tmp_path: Path, name: str) -> None:
     first, again = simulate(
         tmp_path,
         FaultStep(fault="power-cut", target="n1", bind="cut", at_s=1, for_s=1),
@@ -241,7 +241,7 @@ def test_a_node_that_is_down_is_struck_as_soon_as_it_is_back(tmp_path: Path, nam
     assert 0 <= again.from_ns - (first.until_ns or 0) < 200_000_000
 
 
-def test_a_power_cut_of_a_dead_primary_takes_its_unflushed_data(tmp_path: Path) -> None:
+def test_a_power_cut_of_a_crashed_primary_takes_its_unflushed_data(tmp_path: Path) -> None:
     result = simulate(
         tmp_path,
         FaultStep(fault="kill", target="primary", at_s=1, for_s=2),
@@ -291,7 +291,7 @@ def test_a_nearly_full_disk_is_idle_if_its_room_was_enough(
     assert (injection.idle, injection.injection_proven, injection.heal_proven) == (enough, not enough, True)
 
 
-def test_a_partition_is_proved_where_the_other_links_are_bad(tmp_path: Path) -> None:
+def test_a_partition_is_confirmed_where_the_other_links_are_bad(tmp_path: Path) -> None:
     worst = {"delay_ms": 400, "jitter_ms": 100, "loss": 0.3}
     result = simulate(
         tmp_path,
@@ -370,7 +370,7 @@ def test_heal_succeeds_without_an_injection_and_twice_in_a_row(tmp_path: Path, n
     idle(tmp_path, scenario)
 
 
-def test_a_delay_is_proved_by_the_time_that_probes_take(tmp_path: Path) -> None:
+def test_a_delay_is_confirmed_by_the_time_that_probes_take(tmp_path: Path) -> None:
     async def scenario(world: FaultCoordinator) -> None:
         fault = plugins.load(Fault, "flaky")({"delay_ms": 100})
         (evidence,) = await fault.inject(world, ("n1",))
@@ -482,7 +482,7 @@ def test_a_swizzled_cluster_comes_together_again(tmp_path: Path) -> None:
     assert result.verdict is Verdict.PASSED
 
 
-def test_faults_of_clocks_are_proved_by_reading_them(tmp_path: Path) -> None:
+def test_faults_of_clocks_are_confirmed_by_reading_them(tmp_path: Path) -> None:
     async def scenario(world: FaultCoordinator) -> None:
         for name, options in (("clock-drift", {"ppm": -50_000}), ("clock-jump", {"by_s": -60})):
             fault = plugins.load(Fault, name)(options)
@@ -496,7 +496,7 @@ def test_faults_of_clocks_are_proved_by_reading_them(tmp_path: Path) -> None:
     ("name", "broken"),
     [("clock-drift", "set_drift"), ("clock-jump", "jump_clock"), ("slow-disk", "break_disk")],
 )
-def test_a_fault_is_not_proved_if_its_injector_does_nothing(
+def test_a_fault_lacks_evidence_if_its_injector_does_nothing(
     tmp_path: Path, name: str, broken: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(world: FaultCoordinator) -> None:

@@ -1,4 +1,4 @@
-"""The fault `stop` on real processes, looked at by other means than its own proofs."""
+"""The fault `stop` on real processes, verified by other means than its own evidence."""
 
 import asyncio
 from pathlib import Path

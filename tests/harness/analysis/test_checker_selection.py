@@ -1,4 +1,4 @@
-"""Which checkers judge a run: those that a scenario names, and those that other packages install."""
+"""Which checkers are run: those that a scenario names, and those that other packages install."""
 
 import json
 import shutil
@@ -83,7 +83,7 @@ def directory(tmp_path, monkeypatch):
 
 
 def acked(*args, cwd, packages=""):
-    """Call the command line, with a directory of packages besides those that are installed; return what it prints."""
+    """Call the command line with an additional directory of packages, and return its output."""
     done = subprocess.run(
         [sys.executable, "-P", "-m", "harness", *args, "--json"],
         cwd=cwd,
@@ -150,26 +150,26 @@ def test_a_requested_checker_that_does_not_apply_is_inconclusive(directory):
     assert summaries["plain"] == "asked for, but not applicable: it is Sunday"
 
 
-def judge_with(*checkers):
+def check_with(*checkers):
     script = Script(workload=AppendWorkload(*checkers))
     script.append(1, at=1)
     return [(each.checker, each.verdict, each.summary) for each in checking.judge_run(script.run(), (), ())]
 
 
 def test_a_run_that_no_checker_applies_to_is_inconclusive(directory):
-    assert judge_with("mine.py:Plain") == [
+    assert check_with("mine.py:Plain") == [
         ("plain", "passed", "not applicable: it is Sunday"),
         ("choice", "inconclusive", "no checker applies to this run"),
     ]
 
 
 def test_a_checker_that_returns_none_is_an_error(directory):
-    ((_, verdict, summary),) = judge_with("mine.py:Silent")
+    ((_, verdict, summary),) = check_with("mine.py:Silent")
     assert verdict == "error"
     assert "plain returned None; expected a harness.api.checker.CheckResult" in summary
 
 
-def test_an_installed_third_party_checker_judges_every_run_that_it_applies_to(directory):
+def test_an_installed_third_party_checker_checks_every_run_that_it_applies_to(directory):
     packages = directory / "packages"
     (packages / "mine-1.dist-info").mkdir(parents=True)
     (directory / "mine.py").rename(packages / "mine.py")
@@ -213,7 +213,7 @@ def test_code_that_a_run_directory_names_runs_only_with_the_trust_option(directo
     assert f"acked check {directory}/run --trust" in (directory / "run" / "report.html").read_text()
 
 
-def test_a_run_is_judged_by_every_installed_checker_that_fits_it():
+def test_a_run_is_checked_by_every_installed_checker_that_fits_it():
     script = mixed_script()
     script.append(1, at=1)
     usual = [each.checker for each in checking.judge_run(script.run(), (), ())]

@@ -1,4 +1,4 @@
-"""Findings are folded into causes only on evidence, and every result has a headline."""
+"""Findings are grouped by cause only on evidence, and every result has a headline."""
 
 import msgspec
 import pytest
@@ -109,7 +109,7 @@ def test_without_reports_the_explanation_has_neither_holders_nor_votes():
         (("n3",), "guaranteed-copy-not-destroyed"),
     ],
 )
-def test_a_primary_is_called_cut_off_only_if_it_reached_no_replica(unreached, shape):
+def test_a_primary_is_called_isolated_only_if_it_reached_no_replica(unreached, shape):
     script = failover(reports=False)
     evidence = Evidence(what="probes", shown=True, cut=tuple(("n1", node) for node in unreached))
     partition = script.injection("partition", "n1", at=150, until=900)
@@ -159,7 +159,7 @@ def check(name, **fields):
     ("follows", "through", "count"),
     [("a", [(1,), (2, 9)], 1), ("a/rule", [], 1), ("a", [(1,), (9,)], 2), ("a/ru", [(1,)], 2)],
 )
-def test_a_finding_is_folded_only_if_the_named_cause_explains_all_of_it(follows, through, count):
+def test_a_finding_is_grouped_only_if_the_named_cause_explains_all_of_it(follows, through, count):
     checks, causes = fold([check("b", follows=(follows,), through=through), check("a", operations=(1, 2))])
     assert len(causes) == count
     assert sorted(place for cause in causes for place in cause.findings) == [(0, 0), (1, 0)]

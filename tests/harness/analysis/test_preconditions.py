@@ -1,6 +1,6 @@
 from msgspec.structs import replace
 
-from harness.analysis.preconditions import judge, tally
+from harness.analysis.preconditions import check_preconditions, tally
 from harness.api.injection import Evidence, Injection, idle
 from harness.history.record.result import FaultTally
 from harness.history.record.run_state import RunState
@@ -30,7 +30,7 @@ def problems(
     generated: bool = False,
     recovery_expected: bool = True,
 ) -> list[str]:
-    result = judge(
+    result = check_preconditions(
         course,
         injections,
         acknowledged=acknowledged,
@@ -43,13 +43,13 @@ def problems(
     return [" | ".join((finding.title, *finding.lines)) for finding in result.findings]
 
 
-def test_a_run_with_writes_and_evidence_is_sound() -> None:
+def test_a_run_with_writes_and_evidence_is_accepted() -> None:
     assert problems(FINISHED, INJECTION, INJECTION) == []
-    result = judge(FINISHED, [INJECTION], acknowledged=7, planned=1)
+    result = check_preconditions(FINISHED, [INJECTION], acknowledged=7, planned=1)
     assert result.summary == "7 writes of clients, 1 fault with evidence"
 
 
-def test_each_soundness_problem_of_a_run_has_its_own_finding() -> None:
+def test_each_unmet_precondition_of_a_run_has_its_own_finding() -> None:
     assert problems(acknowledged=0) == ["no write of a client was acknowledged"]
     assert problems(None) == ["the harness was killed before the run was over"]
     assert problems(replace(FINISHED, interrupted=True)) == ["the run was interrupted"]
@@ -62,7 +62,7 @@ def test_each_soundness_problem_of_a_run_has_its_own_finding() -> None:
     assert problems(FINISHED, INJECTION, planned=3) == ["2 of 3 faults were never injected"]
 
 
-def test_a_missing_recovery_is_sound_if_the_scenario_expects_it() -> None:
+def test_a_missing_recovery_is_accepted_if_the_scenario_expects_it() -> None:
     down = replace(
         FINISHED, recovered=False, final_primary=None, unsettled="no write was acknowledged within 5 s"
     )
@@ -78,17 +78,17 @@ def test_a_recovery_that_was_not_tried_is_unknown() -> None:
         ]
 
 
-def test_each_soundness_problem_of_an_injection_has_its_own_finding() -> None:
+def test_each_unmet_precondition_of_an_injection_has_its_own_finding() -> None:
     what = "kill on n1, n2"
-    assert problems(FINISHED, replace(INJECTION, injected=())) == [f"nothing shows that {what} acted"]
+    assert problems(FINISHED, replace(INJECTION, injected=())) == [f"nothing shows that {what} took effect"]
     assert problems(FINISHED, replace(INJECTION, injected=(SEEN, UNSEEN))) == [
-        f"nothing shows that {what} acted | 412 packets"
+        f"nothing shows that {what} took effect | 412 packets"
     ]
     assert problems(FINISHED, replace(INJECTION, healed=(UNSEEN,))) == [
         f"nothing shows that {what} was healed | 412 packets"
     ]
     assert problems(FINISHED, replace(INJECTION, injected_ns=9)) == [
-        f"{what} struck only after the clients had stopped"
+        f"{what} was injected only after the clients had stopped"
     ]
     assert problems(FINISHED, replace(INJECTION, error="no")) == [f"{what} went wrong | no"]
     assert problems(FINISHED, replace(INJECTION, injected_ns=None)) == [f"{what} was never injected"]
@@ -101,9 +101,11 @@ IDLE = replace(INJECTION, targets=(), spared=("n1", "n2"), injected=(idle("nothi
 NEVER = replace(IDLE, spared=(), injected_ns=None, healed=(), error="no target")
 
 
-def test_an_idle_generated_fault_is_sound_if_another_fault_had_an_effect() -> None:
+def test_an_idle_generated_fault_is_accepted_if_another_fault_had_an_effect() -> None:
     assert problems(FINISHED, INJECTION, IDLE, NEVER, generated=True) == []
-    result = judge(FINISHED, [INJECTION, IDLE, NEVER], acknowledged=7, planned=3, generated=True)
+    result = check_preconditions(
+        FINISHED, [INJECTION, IDLE, NEVER], acknowledged=7, planned=3, generated=True
+    )
     assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
     assert problems(FINISHED, IDLE, NEVER, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
@@ -117,10 +119,10 @@ def test_an_optional_step_may_be_idle_only_if_another_step_had_an_effect() -> No
     ]
 
 
-def test_an_optional_step_excuses_neither_another_step_nor_its_own_lack_of_evidence() -> None:
+def test_an_optional_step_does_not_waive_the_need_for_evidence() -> None:
     assert problems(FINISHED, INJECTION, replace(IDLE, id=1), optional=(0,)) != []
     assert problems(FINISHED, INJECTION, replace(INJECTION, id=1, injected=(UNSEEN,)), optional=(1,)) == [
-        "nothing shows that kill on n1, n2 acted | 412 packets"
+        "nothing shows that kill on n1, n2 took effect | 412 packets"
     ]
 
 
@@ -131,38 +133,40 @@ def test_an_idle_fault_does_not_count_as_effective() -> None:
     )
 
 
-def test_a_late_generated_fault_is_sound_if_another_struck_in_time() -> None:
+def test_a_late_generated_fault_is_accepted_if_another_was_injected_in_time() -> None:
     late = replace(INJECTION, injected_ns=9)
     assert problems(FINISHED, INJECTION, late, generated=True) == []
     assert problems(FINISHED, IDLE, late, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there"
     ]
     assert problems(FINISHED, INJECTION, replace(late, injected=(UNSEEN,)), generated=True) == [
-        "nothing shows that kill on n1, n2 acted | 412 packets"
+        "nothing shows that kill on n1, n2 took effect | 412 packets"
     ]
 
 
 def test_a_requested_fault_must_have_an_effect_on_all_its_targets() -> None:
     half = replace(INJECTION, targets=("n1",), spared=("n2",), injected=(SEEN, idle("not on n2", "n2")))
     assert problems(FINISHED, INJECTION, IDLE) == [
-        "nothing shows that kill on n1, n2 acted | nothing ran there"
+        "nothing shows that kill on n1, n2 took effect | nothing ran there"
     ]
-    assert problems(FINISHED, INJECTION, half) == ["nothing shows that kill on n1, n2 acted | not on n2"]
+    assert problems(FINISHED, INJECTION, half) == [
+        "nothing shows that kill on n1, n2 took effect | not on n2"
+    ]
     assert problems(FINISHED, INJECTION, NEVER) == ["kill was never injected: no target"]
     assert tally([FaultStep(fault="kill", at_s=1)], [NEVER]) == FaultTally(skipped=("kill",))
     assert problems(FINISHED, half, generated=True) == []
 
 
-def test_a_generated_fault_without_evidence_of_injection_or_heal_is_unsound() -> None:
+def test_a_generated_fault_without_evidence_of_injection_or_heal_is_inconclusive() -> None:
     unknown = replace(INJECTION, injected=(SEEN, UNSEEN))
     assert problems(FINISHED, INJECTION, unknown, generated=True) == [
-        "nothing shows that kill on n1, n2 acted | 412 packets"
+        "nothing shows that kill on n1, n2 took effect | 412 packets"
     ]
     assert problems(FINISHED, INJECTION, replace(IDLE, healed=(UNSEEN,)), generated=True) == [
         "nothing shows that kill on n1, n2 was healed | 412 packets"
     ]
 
 
-def test_the_summary_names_the_first_soundness_problem_and_counts_the_others() -> None:
-    result = judge(None, [replace(INJECTION, error="no")], acknowledged=0, planned=1)
+def test_the_summary_names_the_first_unmet_precondition_and_counts_the_others() -> None:
+    result = check_preconditions(None, [replace(INJECTION, error="no")], acknowledged=0, planned=1)
     assert result.summary == "the harness was killed before the run was over, and 2 more"

@@ -35,7 +35,7 @@ def check(capsys):
 
 @pytest.fixture
 def recorded(tmp_path, capsys, check):
-    """Make a run, assert that its directory is judged alike, and return the run."""
+    """Make a run, assert that its directory gives the same verdict when checked again, and return the run."""
 
     def made(scenario):
         directory = tmp_path / "run"

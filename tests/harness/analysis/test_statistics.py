@@ -94,9 +94,9 @@ def test_rto_is_from_the_fault_to_the_next_acknowledgement() -> None:
 def test_a_recovery_that_needed_an_operator_has_no_rto() -> None:
     calls = [*every(10, 0, 1500), write(1600, None, outcome=Outcome.INFO), read(2900)]
     calls.append(write(9000, 9001, process=-1))
-    struck, helped = fault(1490, 2500), replace(fault(8000, 8100), id=1, compared=("n1",))
-    assert statistics(calls, struck).rto == pytest.approx(7.511)
-    assert statistics(calls, struck, helped).rto is None
+    injected, helped = fault(1490, 2500), replace(fault(8000, 8100), id=1, compared=("n1",))
+    assert statistics(calls, injected).rto == pytest.approx(7.511)
+    assert statistics(calls, injected, helped).rto is None
 
 
 def test_a_run_without_an_outage_has_no_rto() -> None:
@@ -184,7 +184,7 @@ def test_a_long_fault_in_the_background_does_not_lengthen_an_outage() -> None:
 @pytest.mark.parametrize(
     ("span", "rto", "faults"), [((100, 200), 3, 0), ((3000, 3100), 3, 1), ((5500, 5600), None, 0)]
 )
-def test_an_outage_in_which_writes_failed_is_listed_whenever_the_fault_struck(
+def test_an_outage_in_which_writes_failed_is_listed_whenever_the_fault_was_injected(
     span: tuple[int, int], rto: int | None, faults: int
 ) -> None:
     measured = statistics([*every(10, 0, 2000), *failing(2010, 4900), *every(10, 5000, 6000)], fault(*span))

@@ -1,4 +1,4 @@
-"""What meets a precondition, and what only seems to. In each record, n1 is cut off at second 10."""
+"""What meets a precondition, and what only seems to. In each record, n1 is isolated at second 10."""
 
 import pytest
 from msgspec.structs import replace
@@ -109,7 +109,7 @@ def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> Non
     assert not fact(back, in_vain(21, 22), wipe, injection=healed).met
 
 
-def test_a_fault_must_strike_all_its_targets_and_enough_of_them() -> None:
+def test_a_fault_must_affect_all_its_targets_and_enough_of_them() -> None:
     assert (
         fact(Precondition(PreconditionKind.STRUCK)).met
         and not fact(Precondition(PreconditionKind.STRUCK, count=2)).met

@@ -272,7 +272,7 @@ def test_calls_under_way_at_the_end_time_out(path: Path) -> None:
     assert [(op.outcome.value, op.error) for op in done] == [("info", "timeout")] * 2
 
 
-def test_a_client_that_ignores_its_time_out_cannot_hold_up_the_end(
+def test_a_client_that_ignores_its_timeout_cannot_hold_up_the_end(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.run.clients.GRACE_S", 0.05)

@@ -84,23 +84,23 @@ def test_an_optional_step_whose_condition_never_comes_is_skipped_and_alone_is_in
 
 
 @pytest.mark.parametrize("condition", [Condition.CATCHING_UP, Condition.CAUGHT_UP])
-def test_a_step_strikes_during_a_catch_up_or_after_it(tmp_path: Path, condition: Condition) -> None:
+def test_a_step_is_injected_during_a_catch_up_or_after_it(tmp_path: Path, condition: Condition) -> None:
     slow = FaultStep(fault="flaky", target="n3", at_s=0.1, options={"delay_ms": 10})
     away = FaultStep(fault="kill", target="n3", at_s=0.5, for_s=1.5)
     pause = FaultStep(fault="pause", target="n3", at_s=2.0, for_s=0.1, when=condition)
     recording = simulate(tmp_path, slow, away, pause, batch_bytes=1, window_bytes=1, apply_delay_ms=1)
-    _, absence, strike = in_order(recording)
+    _, absence, injection = in_order(recording)
 
     def applied(node: str, at_ns: int) -> int:
         events = (each for each in recording.reports.events if isinstance(each, Applied))
         return max(each.offset for each in events if each.node == node and each.at_ns <= at_ns)
 
-    reached = applied("n3", strike.from_ns)
-    assert not strike.detail and reached > applied("n3", absence.injected_ns)
+    reached = applied("n3", injection.from_ns)
+    assert not injection.detail and reached > applied("n3", absence.injected_ns)
     assert (reached >= applied("n1", absence.healing_ns)) is (condition is Condition.CAUGHT_UP)
 
 
-def test_an_optional_kill_of_a_dead_node_is_not_reported_as_missing(tmp_path: Path) -> None:
+def test_an_optional_kill_of_a_crashed_node_is_not_reported_as_missing(tmp_path: Path) -> None:
     text = """
     {name: x, mode: quorum, backend: sim, time_limit_s: 6, workload: {rate: 20},
      faults: [{kill: {}, target: n2, at_s: 0.3}, {kill: {}, target: n2, at_s: 0.6, optional: true}]}

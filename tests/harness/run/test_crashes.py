@@ -1,4 +1,4 @@
-"""Every output reports a process that died by itself, and a failed start ends the run at once."""
+"""Every output reports a process that crashed, and a failed start ends the run at once."""
 
 from pathlib import Path
 from typing import Any
@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.analysis.preconditions import judge
+from harness.analysis.preconditions import check_preconditions
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.workload import RESERVED
 from harness.history.history import Reply
@@ -65,7 +65,7 @@ class DyingSystem(FakeSystem):
             machine._config.on_unexpected_exit(UNEXPECTED_EXIT)  # type: ignore[attr-defined]
 
 
-def test_a_node_that_dies_at_its_start_ends_the_run_at_once(tmp_path: Path) -> None:
+def test_a_node_that_crashes_at_its_start_ends_the_run_at_once(tmp_path: Path) -> None:
     fake = FakeRun(
         tmp_path, ready_s=10_000.0
     )  # a wait to the end would be cut off by the time limit of the fake run
@@ -114,7 +114,7 @@ def test_a_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_ve
     ],
 )
 def test_a_failed_recovery_lists_the_unexpected_exits(went: RunState) -> None:
-    result = judge(went, [], acknowledged=5, planned=0)
+    result = check_preconditions(went, [], acknowledged=5, planned=0)
     (finding,) = result.findings
     assert finding.verdict is Verdict.INCONCLUSIVE
     assert finding.lines[-1] == f"at 0.000 s {WORDS}"

@@ -123,7 +123,7 @@ def test_a_node_is_down_if_a_fault_holds_it_and_its_process_is_gone() -> None:
             system.machines[name].running = True
         assert await world.down() == frozenset(), "n3 is not kept down by any fault"
         await world.hold("n1")
-        assert await world.down() == frozenset(), "the fault has not struck yet"
+        assert await world.down() == frozenset(), "the fault has not been injected yet"
         await system.machines["n1"].kill()
         assert await world.down() == {"n1"}
         await world.release("n1")

@@ -1,4 +1,4 @@
-"""A final power cut shows what is on the disks. It hides no violation, and accuses no correct system."""
+"""A final power cut shows what is on the disks. It hides no violation, and causes no false positive."""
 
 from pathlib import Path
 from typing import Any
@@ -29,7 +29,7 @@ def simulate(directory: Path, mode: Mode, *faults: FaultStep, cut: bool = True, 
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_a_correct_store_passes_after_the_cut(mode: Mode, tmp_path: Path) -> None:
+def test_a_correct_store_passes_after_the_power_cut(mode: Mode, tmp_path: Path) -> None:
     result = simulate(tmp_path, mode)
     assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.PASSED, 0, None, 1)
     assert [(each.fault, each.targets) for each in result.injections] == [("power-cut", ("n1", "n2", "n3"))]
@@ -37,31 +37,33 @@ def test_a_correct_store_passes_after_the_cut(mode: Mode, tmp_path: Path) -> Non
     assert analyse(Recording(tmp_path)).checks == result.checks
 
 
-def test_the_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> None:
+def test_the_power_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> None:
     assert simulate(tmp_path / "a", Mode.QUORUM, bug="log-not-replayed", cut=False).verdict is Verdict.PASSED
     assert simulate(tmp_path / "b", Mode.QUORUM, bug="log-not-replayed").verdict is Verdict.FAILED
 
 
-def test_no_cut_mends_what_the_first_recovery_has_shown(tmp_path: Path) -> None:
+def test_the_final_power_cut_does_not_hide_a_failed_recovery(tmp_path: Path) -> None:
     away = FaultStep(fault="kill", target="replica", at_s=0.2, for_s=0.5)
     result = simulate(tmp_path, Mode.SYNC, away, bug="never-leave-degraded", degrade_after_ms=100)
     assert [cause.key for cause in result.causes] == ["liveness/protection-returns"]
     assert [each.fault for each in result.injections] == ["kill"]
 
 
-def test_the_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
+def test_the_power_cut_does_not_turn_an_earlier_help_of_the_operator_into_a_violation(tmp_path: Path) -> None:
     result = simulate(tmp_path, Mode.QUORUM, FaultStep(fault="disk-loss", target="primary+holder", at_s=0.5))
     assert [each.fault for each in result.injections] == ["disk-loss", "promote", "power-cut"]
     assert result.verdict is Verdict.PASSED
 
 
-def test_reads_from_before_the_cut_are_not_final(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_from_before_the_power_cut_are_not_final(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     read, skip = final_reads.read, mock.AsyncMock()
     monkeypatch.setattr(final_reads, "read", lambda run: skip() if run.state.final_cut_ns else read(run))
     assert simulate(tmp_path, Mode.QUORUM).verdict is Verdict.INCONCLUSIVE
 
 
-def test_a_run_does_not_pass_without_its_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_does_not_pass_without_its_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lifecycle, "_passes_so_far", mock.AsyncMock(return_value=False))
     result = simulate(tmp_path, Mode.QUORUM)
     assert result.verdict is Verdict.INCONCLUSIVE
@@ -69,7 +71,7 @@ def test_a_run_does_not_pass_without_its_cut(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("seed", [0, 3])
-def test_the_election_after_the_cut_is_no_failover(seed: int, tmp_path: Path) -> None:
+def test_the_election_after_the_power_cut_is_no_failover(seed: int, tmp_path: Path) -> None:
     recording = Recording(tmp_path, replace(CUT, seed=seed, expect={"failover": "none"}))
     result = lifecycle.perform(recording)
     assert recording.state and recording.state.final_primary != recording.state.first_primary
@@ -88,7 +90,7 @@ ROT_ON_A_REPLICA = FaultStep(fault="bit-rot", target="n3", at_s=0.8, for_s=0.1)
     ("failover", "more"), [("manual", ()), ("automatic", ()), ("manual", (ROT_ON_A_REPLICA,))]
 )
 @pytest.mark.parametrize(("outlived", "verdict"), [(True, Verdict.INCONCLUSIVE), (False, Verdict.PASSED)])
-def test_a_fault_excuses_no_write_that_outlived_it(
+def test_a_fault_does_not_permit_the_loss_of_a_write_that_survived_it(
     outlived: bool, verdict: Verdict, failover: str, more: tuple[FaultStep, ...]
 ) -> None:
     faults = (FaultStep(fault="disk-loss", target="primary", at_s=0.5), *more)
@@ -110,7 +112,7 @@ def test_a_fault_excuses_no_write_that_outlived_it(
     assert result.statistics["lost"] and result.verdict is verdict
 
 
-def test_no_cut_follows_an_interrupt_during_the_first_judging(
+def test_no_power_cut_follows_an_interrupt_during_the_first_analysis(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state = lifecycle._completed_state

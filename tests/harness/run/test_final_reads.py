@@ -34,18 +34,18 @@ class KeyLosingSystem(FakeSystem):
         self.node = "n1"
 
     @property
-    def struck(self) -> bool:
+    def injected(self) -> bool:
         return len(self.starts) > len(self.nodes)
 
     async def append(self, client: FakeClient, key: str, value: int) -> Reply:
-        if self.table and self.struck:
+        if self.table and self.injected:
             raise self.says("there is no table lists")
         return await super().append(client, key, value)
 
     async def peek(self, client: FakeClient, node: str, keys: Sequence[str]) -> Reply:
         reply = await super().peek(client, node, keys)
         missing = self.table or not self.gone.isdisjoint(keys)
-        if self.struck and node == self.node and missing and self.denials > 0:
+        if self.injected and node == self.node and missing and self.denials > 0:
             self.denials -= 1
             raise self.says(f"there is no {'table lists' if self.table else 'such key'}")
         return reply

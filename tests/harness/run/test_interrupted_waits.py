@@ -1,4 +1,4 @@
-"""No wait that was cut short accuses anybody. The correct store runs in simulation, with slow replicas."""
+"""An interrupted wait never causes a violation. The correct store runs in simulation, with slow replicas."""
 
 import asyncio
 
@@ -61,7 +61,7 @@ def test_a_healthy_run_that_is_interrupted_is_inconclusive(tmp_path, phase, afte
     assert verdicts(tmp_path, LATE, phase, after_s, signals) == {Verdict.INCONCLUSIVE}
 
 
-@pytest.mark.parametrize("phase", ["read", "logs", "judge", "down"])
+@pytest.mark.parametrize("phase", ["read", "logs", "check", "down"])
 def test_one_interrupt_after_the_recovery_lets_the_run_finish(tmp_path, phase):
     assert verdicts(tmp_path, LATE, phase) == {Verdict.PASSED}
 

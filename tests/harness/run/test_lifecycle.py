@@ -65,13 +65,13 @@ def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Pa
     assert injection.injection_proven
     assert injection.heal_proven
     assert fake.kept() == result
-    assert watch.phases == ["up", "start", "run", "heal", "recover", "read", "logs", "judge", "down"]
+    assert watch.phases == ["up", "start", "run", "heal", "recover", "read", "logs", "check", "down"]
     assert set(result.seconds) == set(watch.phases)
     assert (fake.cluster.ups, fake.cluster.downs) == (1, 1)
     assert all(client.closed for client in fake.system.clients)
 
 
-def test_the_record_can_be_judged_again(tmp_path: Path) -> None:
+def test_the_record_can_be_checked_again(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.system.lose = {RESERVED + 5}
     result = fake.execute()
@@ -194,7 +194,7 @@ class VerboseSystem(ReportingSystem):
             machine._config.on_line(machine.name, 1, b"x" * 100_000)
 
 
-def test_a_run_with_truncated_evidence_is_still_judged_and_warns(tmp_path: Path) -> None:
+def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, log_limit_mb=1)
     fake.system = VerboseSystem()
     warnings: list[str] = []
@@ -234,7 +234,7 @@ def test_a_skip_names_the_missing_capability_the_machines_and_the_system(tmp_pat
 @pytest.mark.parametrize(
     ("spoil", "said"),
     [
-        (lambda fault: setattr(fault, "shown", False), "nothing shows that kill on n2 acted"),
+        (lambda fault: setattr(fault, "shown", False), "nothing shows that kill on n2 took effect"),
         (lambda fault: setattr(fault, "heal_proven", False), "nothing shows that kill on n2 was healed"),
         (lambda fault: fault.fail.update(inject=NodeError("no")), "kill on n2 went wrong"),
         (lambda fault: fault.fail.update(evidence=NodeError("no")), "kill on n2 went wrong"),
@@ -265,7 +265,7 @@ def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Pa
 
 
 @pytest.mark.parametrize("patience_s", [0.0, 30.0])
-def test_clients_continue_until_a_late_fault_has_struck(tmp_path: Path, patience_s: float) -> None:
+def test_clients_continue_until_a_late_fault_is_injected(tmp_path: Path, patience_s: float) -> None:
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=0.05, for_s=0.1))
     fake.prepare = lambda cluster: setattr(cluster, "patience_s", patience_s)
     gate = fake.faults[0].inject_gate = asyncio.Event()
@@ -507,7 +507,7 @@ def test_a_client_error_ends_the_run_and_an_earlier_violation_stands(tmp_path: P
     assert fake.cluster.downs == 1
 
 
-@pytest.mark.parametrize("phase", ["up", "start", "run", "heal", "recover", "read", "logs", "judge", "down"])
+@pytest.mark.parametrize("phase", ["up", "start", "run", "heal", "recover", "read", "logs", "check", "down"])
 @pytest.mark.parametrize("number", signals.SIGNALS)
 def test_one_interrupt_in_any_phase_stops_the_run_cleanly(
     tmp_path: Path, phase: str, number: signal.Signals
@@ -694,7 +694,7 @@ def test_an_event_loop_exception_is_a_warning_and_prints_nothing(
     assert (capsys.readouterr().err, caplog.records) == ("", [])
 
 
-def test_a_run_whose_state_cannot_be_saved_is_judged_and_is_an_error(
+def test_a_run_whose_state_cannot_be_saved_is_checked_and_is_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = files.write
@@ -740,16 +740,16 @@ def test_a_killed_harness_leaves_a_record_that_does_not_pass(tmp_path: Path) -> 
     assert not result.interrupted, "nobody asked it to stop"
 
 
-def test_a_harness_that_was_killed_while_it_judged_leaves_no_pass(tmp_path: Path) -> None:
+def test_a_harness_that_was_killed_during_the_analysis_does_not_pass(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     assert fake.execute().verdict is Verdict.PASSED
     (tmp_path / "results.json").unlink()
     result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert "the harness was killed before it had judged the run" in fake.found(result)
+    assert "the harness was killed before it had checked the run" in fake.found(result)
 
 
-def test_a_truncated_history_is_judged_with_a_warning(tmp_path: Path) -> None:
+def test_a_truncated_history_is_checked_with_a_warning(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path)
     fake.execute()
     path = tmp_path / "history.jsonl"
@@ -761,7 +761,7 @@ def test_a_truncated_history_is_judged_with_a_warning(tmp_path: Path) -> None:
         run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
 
 
-def test_judging_refuses_a_directory_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
+def test_the_analysis_refuses_a_directory_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"not the directory of a run: there is no scenario.json in it"):
         run_analysis.analyse(Recording(tmp_path))
     fake = FakeRun(tmp_path)
@@ -857,7 +857,7 @@ def test_no_node_is_promoted_if_the_nodes_cannot_be_compared(tmp_path: Path, kin
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the system did not recover" in fake.found(result)
     assert len(result.injections) == 1
-    assert ("can't be compared" in str(result.checks)) is (kind is Incomparable)
+    assert ("cannot be compared" in str(result.checks)) is (kind is Incomparable)
 
 
 def test_no_node_is_promoted_if_the_scenario_expects_no_recovery(tmp_path: Path) -> None:

@@ -82,7 +82,7 @@ def test_a_tie_between_replicas_is_broken_at_random() -> None:
 
 def test_logs_that_cannot_be_compared_raise_an_error() -> None:
     with pytest.raises(
-        NodeError, match="which node is most-advanced: the logs of n2 and n4 can't be compared"
+        NodeError, match="which node is most-advanced: the logs of n2 and n4 cannot be compared"
     ):
         resolve(Comparing(n2="ab", n3="ab", n4="ac"), "most-advanced")
 
@@ -95,18 +95,18 @@ def test_without_compare_the_larger_of_flushed_and_applied_ranks_a_replica() -> 
 
 def test_the_applied_offset_alone_cannot_rank_a_replica() -> None:
     with pytest.raises(
-        NodeError, match="plain can't say how much n2 has: it has no `compare`, nor `flushed`"
+        NodeError, match="plain cannot report how much n2 has: it has no `compare`, nor `flushed`"
     ):
         resolve(Plain(n2=(None, 5), n3=(7, 7), n4=(7, 7)), "most-advanced")
 
 
 def test_flushed_offsets_cannot_rank_replicas_that_acknowledge_from_memory() -> None:
-    with pytest.raises(NodeError, match="can't be compared"):
+    with pytest.raises(NodeError, match="cannot be compared"):
         resolve(Plain(Mode.SEMI_SYNC_MEMORY, n2=(5, 5), n3=(7, 7), n4=(7, 7)), "most-advanced")
 
 
 def test_no_replica_is_chosen_while_one_is_silent() -> None:
-    with pytest.raises(NodeError, match="can't determine which node is most-advanced: n4 did not answer"):
+    with pytest.raises(NodeError, match="cannot determine which node is most-advanced: n4 did not answer"):
         resolve(Plain(n2=(5, 5), n3=(7, 7)), "most-advanced")
     assert resolve(Plain(n2=(5, 5), n3=(7, 7)), "most-advanced", down=("n1", "n4")) == "n3"
 
@@ -114,7 +114,7 @@ def test_no_replica_is_chosen_while_one_is_silent() -> None:
 def test_no_replica_is_chosen_while_there_is_a_primary() -> None:
     system = Plain(n2=(5, 5), n3=(7, 7), n4=(7, 7))
     system.statuses["n1"] = NodeStatus(role=Role.PRIMARY)
-    with pytest.raises(NodeError, match="can't determine which node is least-advanced: n1 is primary"):
+    with pytest.raises(NodeError, match="cannot determine which node is least-advanced: n1 is primary"):
         resolve(system, "least-advanced", down=())
     assert resolve(system, "least-advanced") == "n2", "its processes are dead, whatever its status was"
 
@@ -145,7 +145,7 @@ def test_a_half_made_copy_leaves_a_successor_only_if_the_others_suffice(
     counts: bool | None, wiped: bool
 ) -> None:
     with pytest.raises(
-        NodeError, match=r"waits for n1, because too few replicas have a whole log \(n2, n4\)"
+        NodeError, match=r"waits for n1, because too few replicas have an intact log \(n2, n4\)"
     ):
         successor(Mode.SEMI_SYNC, counts=counts, wiped=wiped)
     for mode in (Mode.ASYNC, Mode.QUORUM, Mode.SYNC):

@@ -115,7 +115,7 @@ def test_a_promotion_ends_at_once(tmp_path: Path) -> None:
     assert injection.heal_proven, "without for_s, any other fault lasts until the end of the run"
 
 
-def test_a_node_that_a_proof_shows_as_struck_becomes_a_target(tmp_path: Path) -> None:
+def test_a_node_that_evidence_shows_as_affected_becomes_a_target(tmp_path: Path) -> None:
     class Spreading(KillFault):
         async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
             return (Evidence(what="n3 is gone, too", shown=True, node="n3"),)
@@ -124,7 +124,7 @@ def test_a_node_that_a_proof_shows_as_struck_becomes_a_target(tmp_path: Path) ->
     assert injection.targets == ("n1", "n3")
 
 
-def test_an_injection_records_its_proofs_and_times_from_injection_to_heal(tmp_path: Path) -> None:
+def test_an_injection_records_its_evidence_and_times_from_injection_to_heal(tmp_path: Path) -> None:
     fault = KillFault()
     (injection,) = run_schedule(
         [(step(0.01, None, for_s=0.02, bind="first", options={"a": 1}), fault)], tmp_path, to_the_end
@@ -173,7 +173,7 @@ def test_a_target_on_which_the_fault_had_no_effect_is_recorded_as_spared(tmp_pat
     for injection in (both, nobody):
         assert (injection.targets, injection.spared) == ((), ("n1", "n2"))
         assert injection.idle and not injection.injection_proven
-        assert not injection.has_effect(Effect.KILLED), "it excuses nothing"
+        assert not injection.has_effect(Effect.KILLED), "it permits no loss"
         assert injection.heal_proven
     assert all(fault.heals == 1 and not fault.held for fault in faults), "all that was touched is healed"
 
@@ -367,7 +367,7 @@ def test_a_missing_target_is_an_error_of_the_injection(
         await to_the_end(fake)
 
     (injection,) = run_schedule([(step(0.01, "primary"), fault)], tmp_path, steer)
-    assert (injection.error or "").startswith("no target: for 0.01 s there was no primary to hit")
+    assert (injection.error or "").startswith("no target: for 0.01 s there was no primary to target")
     assert injection.idle, "it surely did nothing"
     assert (fault.injected, fault.heals) == ([], 0)
 
@@ -428,7 +428,7 @@ def test_damage_in_the_injection_log_is_reported_with_its_line(tmp_path: Path) -
 
 
 class SlowFault(KillFault):
-    """Takes longer to strike and to heal than the whole scenario lasts."""
+    """Takes longer to inject and to heal than the whole scenario lasts."""
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         await asyncio.sleep(0.3)

@@ -1,4 +1,4 @@
-"""When the operator starts a cluster anew whose nodes ask for that."""
+"""The operator promotes a node if all nodes report that they need an operator."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock

@@ -36,7 +36,7 @@ def simulate(directory: Path, *steps: FaultStep, mode: Mode = Mode.QUORUM, **set
 
 
 def lose(*nodes: str, at_s: float = 2.0) -> tuple[FaultStep, ...]:
-    """Return the loss of several disks at the same time, so that none catches up before the next is struck."""
+    """Return the loss of several disks at the same time, so that none catches up before the next is destroyed."""
     return tuple(FaultStep(fault="disk-loss", target=node, at_s=at_s, for_s=0.5) for node in nodes)
 
 
@@ -97,7 +97,7 @@ CAUGHT_UP = (
 """Two disks are lost, but n3 has its vote again before the second is."""
 
 
-def test_a_cluster_whose_disks_are_lost_one_after_the_other_needs_no_operator(tmp_path: Path) -> None:
+def test_a_cluster_whose_disks_are_destroyed_one_after_the_other_needs_no_operator(tmp_path: Path) -> None:
     result = simulate(tmp_path, *CAUGHT_UP)
     assert result.verdict is Verdict.PASSED, result.checks
     assert len(result.injections) == len(CAUGHT_UP)

@@ -1,4 +1,4 @@
-"""The figures of the live view claim no more than the answers of the system show."""
+"""The live view shows only statistics that the replies of the system support."""
 
 from harness.api import NodeStatus, Role
 from harness.run.progress import LagMeter

@@ -50,7 +50,7 @@ finally:
 """
 
 
-def test_a_run_loads_its_scenario_and_recording_once_for_judge_and_report(tmp_path: Path) -> None:
+def test_a_run_loads_its_scenario_and_recording_once_for_analysis_and_report(tmp_path: Path) -> None:
     (tmp_path / "s.yaml").write_text(SCENARIO)
     argv = [sys.executable, "-c", TRACED, "run", "s.yaml"]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)

@@ -160,7 +160,7 @@ def test_the_deadline_error_names_the_roles_and_the_last_failed_write(
     ("failover", "runs_a_process", "gives_up"),
     [(Failover.MANUAL, False, True), (Failover.MANUAL, True, False), (Failover.AUTOMATIC, False, False)],
 )
-def test_the_wait_for_a_dead_primary_ends_early_only_if_nothing_can_replace_it(
+def test_the_wait_for_a_crashed_primary_ends_early_only_if_nothing_can_replace_it(
     tmp_path: Path, failover: Failover, runs_a_process: bool, gives_up: bool
 ) -> None:
     system = FakeSystem()

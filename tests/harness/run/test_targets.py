@@ -168,8 +168,8 @@ def test_all_nodes_are_awaited_until_one_reports_that_it_is_the_primary() -> Non
     assert resolve(SlowSystem(cluster().statuses, ("n2",), 0.2), "primary") == ("n2",)
 
 
-@pytest.mark.parametrize(("epoch", "struck"), [(4, "n3"), (2, "n2")])
-def test_a_sample_shows_a_new_primary_that_is_too_busy_to_answer(epoch: int, struck: str) -> None:
+@pytest.mark.parametrize(("epoch", "affected"), [(4, "n3"), (2, "n2")])
+def test_a_sample_shows_a_new_primary_that_is_too_busy_to_answer(epoch: int, affected: str) -> None:
     system, sampled = cluster(), {"n1": None, "n3": NodeStatus(role=Role.PRIMARY, epoch=epoch)}
 
     async def main() -> tuple[str, ...]:
@@ -178,7 +178,7 @@ def test_a_sample_shows_a_new_primary_that_is_too_busy_to_answer(epoch: int, str
         system.statuses.clear()
         return (await targets.resolve("primary", Draws(0))).nodes
 
-    assert asyncio.run(main()) == (struck,)
+    assert asyncio.run(main()) == (affected,)
 
 
 def test_the_error_for_a_missing_primary_includes_the_status_of_the_nodes(
@@ -187,7 +187,7 @@ def test_the_error_for_a_missing_primary_includes_the_status_of_the_nodes(
     monkeypatch.setattr(targets_module, "PRIMARY_WAIT_S", 0.01)
     monkeypatch.setattr(targets_module, "ASK_EVERY_S", 0.001)
     waiting = NodeStatus(role=Role.REPLICA, note="waiting for n2")
-    message = r"for 0.01 s there was no primary to hit: n1 is replica \(waiting for n2\)"
+    message = r"for 0.01 s there was no primary to target: n1 is replica \(waiting for n2\)"
     with pytest.raises(NodeError, match=message):
         resolve(StatusSystem({"n1": waiting}), "primary")
     with pytest.raises(NodeError, match="no node answered"):
@@ -195,7 +195,7 @@ def test_the_error_for_a_missing_primary_includes_the_status_of_the_nodes(
     assert resolve(StatusSystem({}), "minority+n1")
 
 
-def test_a_silent_primary_is_struck_at_once_without_waiting_for_another(
+def test_a_silent_primary_is_targeted_at_once_without_waiting_for_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(targets_module, "PRIMARY_WAIT_S", 60)
@@ -228,7 +228,7 @@ def test_resolving_waits_for_the_next_primary_after_the_last_one_stepped_down(
     assert find(nobody, role, primary="n1").still_primary is False, "nobody will be elected"
 
 
-def test_a_dead_primary_can_be_a_target_but_its_replicas_wait_for_the_next_primary(
+def test_a_crashed_primary_can_be_a_target_but_its_replicas_wait_for_the_next_primary(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(targets_module, "ASK_EVERY_S", 0.001)
@@ -259,7 +259,7 @@ def test_a_random_target_prefers_nodes_that_the_fault_can_affect(monkeypatch: py
     assert find(system, "all", able=("n1",)).nodes == NODES
     assert find(system, "n3+n4", able=("n1",)).nodes == ("n3", "n4"), "who is named is meant"
     monkeypatch.setattr(targets_module, "PRIMARY_WAIT_S", 0)
-    with pytest.raises(NodeError, match="there was no primary to hit"):
+    with pytest.raises(NodeError, match="there was no primary to target"):
         find(system, "primary", able=("n1",))
 
 

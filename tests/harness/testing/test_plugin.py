@@ -222,12 +222,12 @@ def test_ctrl_c_heals_and_keeps_the_run(tmp_path: Path) -> None:
         "def test_long(acked):\n"
         "    cluster = acked.start(mode='quorum', workload={'rate': 20})\n"
         "    cluster.inject('kill', 'replica')\n"
-        "    print('struck', flush=True)\n"
+        "    print('injected', flush=True)\n"
         "    cluster.wait(600)\n"
     )
     argv = ["env", "--default-signal=INT", *PYTEST, "-s"]
     with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
-        assert any("struck" in line for line in process.stdout)
+        assert any("injected" in line for line in process.stdout)
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=120)
     assert process.returncode == pytest.ExitCode.INTERRUPTED

@@ -1,4 +1,4 @@
-"""Stand-ins for the runs of a search: results by a rule instead of by simulation."""
+"""Stand-ins for the runs of the fuzzer: results by a rule instead of by simulation."""
 
 import asyncio
 from collections.abc import Callable

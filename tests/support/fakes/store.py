@@ -243,10 +243,10 @@ class ReportingSystem(FakeSystem):
 
 
 class Appends(Workload):
-    """Unique values appended to lists of ten; judged by the checkers in `judges`."""
+    """Unique values appended to lists of ten; checked by the named `checkers`."""
 
-    def __init__(self, *judges: str) -> None:
-        self.checkers = tuple(f"{Path(__file__)}:{judge}" for judge in judges or ("Survival",))
+    def __init__(self, *checkers: str) -> None:
+        self.checkers = tuple(f"{Path(__file__)}:{name}" for name in checkers or ("Survival",))
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
         def step(_: Context, value: int, draws: Draws) -> tuple[Step, int]:

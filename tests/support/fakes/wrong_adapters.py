@@ -1,4 +1,4 @@
-"""Adapters of the reference store, each with one mistake or its cure."""
+"""Adapters of the reference store, each with one mistake or its fix."""
 
 import asyncio
 from typing import Any

@@ -1,1 +1,1 @@
-"""The backends, and the systems that run on them."""
+"""Backends, which provide the machines of a cluster, and the systems under test that run on those machines."""

@@ -1,12 +1,10 @@
-"""Loads a second copy of the store's code into this process.
+"""Loads modified copies of the reference store, and packs Acked's source code for remote machines.
 
-Simulated nodes and all clients run in the harness's process. If they are to run changed code, such as a planted
-bug, that code needs module names that differ from those of the original.
+Simulated nodes and all clients run in the harness's process. To run a modified store there, such as one with a
+planted bug, `load` imports the copy under a package name that differs from the name of the original.
 
-Packs source code for a machine that can't see the harness's files.
-
-The package includes bytecode, because on a slow machine compiling takes most of a node's start-up time. A
-different version of Python ignores the bytecode.
+`pack` builds a zip file for a machine that cannot read the harness's files. The file includes bytecode, because
+compiling takes most of a node's startup time on a slow machine. Other versions of Python ignore the bytecode.
 """
 
 import hashlib
@@ -30,7 +28,7 @@ OWN_CODE = str(Path(__file__).parents[1])
 """The directory that contains the unchanged store."""
 
 
-class _Renaming(SourceFileLoader):
+class _RenamingLoader(SourceFileLoader):
     """Loads the store's modules under another package name, and rewrites their imports to match."""
 
     def get_code(self, fullname: str) -> CodeType:
@@ -40,7 +38,7 @@ class _Renaming(SourceFileLoader):
 
 
 def load(code: str, module: str) -> ModuleType:
-    """Return a module from `nodes/reference` below the directory `code`.
+    """Import a module of the copy of `nodes/reference` that is in the directory `code`.
 
     The module is cached for the life of the process, even if the directory changes.
     """
@@ -53,9 +51,9 @@ def load(code: str, module: str) -> ModuleType:
 
 
 def _make_package(name: str, directory: Path) -> None:
-    details: Any = (_Renaming, SOURCE_SUFFIXES)
+    details: Any = (_RenamingLoader, SOURCE_SUFFIXES)
     sys.path_importer_cache[str(directory)] = FileFinder(str(directory), details)
-    spec = ModuleSpec(name, _Renaming(name, str(directory / "__init__.py")), is_package=True)
+    spec = ModuleSpec(name, _RenamingLoader(name, str(directory / "__init__.py")), is_package=True)
     spec.submodule_search_locations = [str(directory)]
     sys.modules[name] = module_from_spec(spec)
 
@@ -68,7 +66,7 @@ class Package(NamedTuple):
 
 
 def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = None) -> Package:
-    """Pack the Python files and directories `wanted` below `root`, plus the files in `more`."""
+    """Pack the Python files and directories in `wanted`, which are relative to `root`, and the files in `more`."""
     sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(_files(root, wanted))}
     sources.update(more or {})
     digest = hashlib.sha256(importlib.util.MAGIC_NUMBER)
@@ -98,7 +96,7 @@ def _compiled(directory: Path, name: str, source: bytes) -> bytes:
 
 
 def _entry(name: str) -> zipfile.ZipInfo:
-    # A fixed date: the package's name must depend on nothing but the content.
+    # The date is fixed so that the same sources always produce the same zip file.
     entry = zipfile.ZipInfo(name, date_time=(1980, 1, 1, 0, 0, 0))
     entry.compress_type = zipfile.ZIP_DEFLATED
     entry.external_attr = 0o644 << 16

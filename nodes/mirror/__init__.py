@@ -1,10 +1,12 @@
-"""The file mirror: two servers keep the same files under an application that knows nothing of replication.
+"""The file mirror, which replicates a directory between two servers for an application that has no replication.
 
-The mirror needs the standard library, mfusepy, and the store's framing. It knows nothing of any test harness.
-Read it in this order:
+The two servers are called *sides*, and each is the other's *peer*. The primary side runs the application on a FUSE
+mount and streams every file change to the secondary side. A third machine, the *witness*, arbitrates failover.
 
-- `witness`, `term`, `side`: all decisions about roles, without I/O.
-- `directory`: the changes that a side repeats, and `repairs`: those that make a copy equal after a break.
-- `mount`, `primary`, `secondary`: the path of a change, from the application to the other disk.
-- `server`: the threads that carry the decisions out.
+The mirror needs the standard library, mfusepy and `nodes.reference.wire`, but not the harness. Read in this order:
+
+- `side`, `flush_rules`: all decisions about roles and flushes, without I/O.
+- `files`: the file operations that both sides perform.
+- `mount`, `primary`, `secondary`: the path of a change from the application to the secondary's disk.
+- `server`: the threads that act on the decisions.
 """

@@ -19,17 +19,18 @@ from nodes.mirror.server import FORCE_S, SideServer, WitnessServer
 def main() -> None:
     """Run one command. Exits with 64 for bad input, and with 1 for any other failure."""
     parser = argparse.ArgumentParser(
-        "python -m nodes.mirror", description="Mirror a directory between two servers, under any application."
+        "python -m nodes.mirror", description="Mirror an application's data directory between two servers."
     )
     parser.add_argument("file", type=Path, help="the mirror's TOML file")
     parser.add_argument(
         "command",
         choices=("serve", "status", "force"),
-        help="run this machine's part; ask a machine for its state; make a side the primary, even a stale one",
+        help="serve: run the mirror on this machine; status: show a machine's state; "
+        "force: make a side the primary, even if it is stale",
     )
     parser.add_argument("address", help="the IP address of a side or of the witness")
     parser.add_argument(
-        "--erase-peer", action="store_true", help="force a blank side of a mirror that has run"
+        "--erase-peer", action="store_true", help="allow forcing a blank side, which erases the peer's files"
     )
     given = parser.parse_args()
     try:
@@ -50,11 +51,13 @@ def main() -> None:
 
 
 def _serve(chosen: settings.Settings, name: str) -> None:
-    """Serve until a signal comes. Every end is a crash, for which the mirror and its application are made."""
+    """Serve until a signal arrives. There is no clean shutdown, because the mirror tolerates crashes."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(0))
     threading.excepthook = lambda failure: _crash(failure.exc_value)
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)  # each open file of the application takes one
+    _, most = resource.getrlimit(
+        resource.RLIMIT_NOFILE
+    )  # each open file of the application needs a descriptor
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     chosen.data.mkdir(0o700, parents=True, exist_ok=True)
     (WitnessServer(chosen) if name == chosen.witness else SideServer(chosen, name)).run()

@@ -1,4 +1,4 @@
-"""The planted bugs of the file mirror. They run only on real processes."""
+"""The planted bugs of the file mirror. They run only with real processes, not in the simulator."""
 
 from collections.abc import Mapping
 
@@ -10,7 +10,7 @@ _ALONE = Where(modes=(Mode.SYNC,), settings={"alone_after_ms": 200})
 _BUGS = (
     Bug(
         name="flush-returns-before-the-other-disk",
-        summary="The secondary confirms a flush before it flushes, also in sync.",
+        summary="The secondary confirms a flush before performing it, even in sync mode.",
         edits=(
             Edit(
                 "secondary.py",
@@ -30,19 +30,19 @@ _BUGS = (
     ),
     Bug(
         name="stale-side-is-the-source",
-        summary="A side takes over although its peer went on alone, and then overwrites that peer.",
+        summary="A stale side takes over although its peer has continued alone, and then overwrites the peer.",
         edits=(Edit("side.py", "if record.primary != self.name and not record.in_sync:", "if False:"),),
         where=_ALONE,
         needs=("kill", "partition"),
     ),
     Bug(
         name="inconsistent-side-promoted",
-        summary="A side takes over during its repairs, or after a failed flush.",
+        summary="A side takes over while it is being resynchronized, or after a failed flush.",
         edits=(
             Edit(
                 "side.py",
-                "if self.wanted.copy is not CopyState.WHOLE:",
-                "if self.wanted.copy not in (CopyState.WHOLE, CopyState.INCONSISTENT):",
+                "if self.desired.copy is not CopyState.WHOLE:",
+                "if self.desired.copy not in (CopyState.WHOLE, CopyState.INCONSISTENT):",
             ),
         ),
         where=Where(modes=(Mode.SEMI_SYNC_MEMORY,)),
@@ -50,14 +50,14 @@ _BUGS = (
     ),
     Bug(
         name="alone-without-the-witness",
-        summary="The primary goes on alone without recording that at the witness.",
+        summary="The primary continues without its peer but does not record this at the witness.",
         edits=(
             Edit(
                 "flush_rules.py",
-                "        if self.lasts(now_s) and (self.alone or",
+                "        if self.is_active(now_s) and (self.alone or",
                 "        if self.wants_to_be_alone(now_s):\n"
                 "            self.go_alone()\n"
-                "        if self.lasts(now_s) and (self.alone or",
+                "        if self.is_active(now_s) and (self.alone or",
             ),
         ),
         where=_ALONE,
@@ -66,4 +66,4 @@ _BUGS = (
 )
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for bug in _BUGS}
-"""Each bug by its name."""
+"""All planted bugs of the mirror, by name."""

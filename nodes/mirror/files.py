@@ -1,8 +1,8 @@
-"""The mirrored files on a side's own disk, and the changes that both sides make to them.
+"""Reads and changes the mirrored directory on a server's local disk.
 
-The directory holds only regular files and directories, and no change creates anything else. The mirror is root,
-and the application's user owns some of those directories. So the kernel must refuse a link in any part of a
-path.
+The directory contains only regular files and directories. The mirror runs as root, but the application's user owns
+some of the subdirectories and could create a symbolic link there. Every path is therefore opened in a way that
+makes the kernel reject symbolic links in any of its components.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Change(NamedTuple):
-    """One call, with the arguments that `MirroredDirectory.apply` lists. The path `/` is the directory itself."""
+    """One file operation, as accepted by `MirroredDirectory.apply`. The path `/` is the mirrored directory."""
 
     call: str
     path: str
@@ -38,7 +38,7 @@ class Change(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """What two copies of a file or directory must share, beside their content. A directory has the size 0."""
+    """The metadata that must be equal in both copies of a file or directory. The size of a directory is 0."""
 
     mode: int
     uid: int
@@ -47,12 +47,12 @@ class Entry(NamedTuple):
 
 
 def block_hash(block: bytes) -> bytes:
-    """Return the hash by which two copies compare a block."""
+    """Return the hash that is used to compare a block between the two copies."""
     return hashlib.sha256(block).digest()[:HASH_BYTES]
 
 
 def open_without_links(path: Path | str, flags: int, directory: int = _AT_FDCWD) -> int:
-    """Open a path like `os.open`, unless any part of it is a link. A new file is private."""
+    """Open a path like `os.open`, but fail if any component is a symbolic link. A new file gets mode 0600."""
     how = struct.pack("QQQ", flags | os.O_CLOEXEC, 0o600 if flags & os.O_CREAT else 0, _RESOLVE_NO_SYMLINKS)
     long = ctypes.c_long
     file: int = _libc.syscall(long(_OPENAT2), long(directory), os.fsencode(path), how, long(len(how)))
@@ -62,7 +62,7 @@ def open_without_links(path: Path | str, flags: int, directory: int = _AT_FDCWD)
 
 
 class MirroredDirectory:
-    """All methods raise OSError. A failed flush first calls `on_failed_flush`."""
+    """The local copy of the files. All methods can raise OSError. A failed flush first calls `on_failed_flush`."""
 
     def __init__(self, root: Path, on_failed_flush: Callable[[], None]) -> None:
         self._root = os.open(root, os.O_DIRECTORY | os.O_NOFOLLOW)
@@ -84,7 +84,7 @@ class MirroredDirectory:
             os.close(file)
 
     def status(self, path: str) -> os.stat_result:
-        """Return what `lstat` would."""
+        """Return the status of a path, like `lstat`."""
         with self.opened(path, os.O_PATH) as file:
             return os.fstat(file)
 
@@ -111,7 +111,7 @@ class MirroredDirectory:
                     (os.unlink if change.call == "unlink" else os.rmdir)(name, dir_fd=parent)
             case "rename", [new]:
                 for inner in self.entries(path) if len(os.fsencode(new)) > len(os.fsencode(path)) else ():
-                    _relative(new + inner.removeprefix(path))  # no path inside may get too long to use
+                    _relative(new + inner.removeprefix(path))  # raises if the rename makes this path too long
                 with self._parent(path) as (parent, name), self._parent(new) as (new_parent, new_name):
                     os.rename(name, new_name, src_dir_fd=parent, dst_dir_fd=new_parent)
             case "truncate", [size]:
@@ -155,14 +155,14 @@ class MirroredDirectory:
         return entries
 
     def entries(self, top: str = "/") -> dict[str, Entry]:
-        """Return `top` and all that is below it, each directory before its content."""
+        """Return the metadata of `top` and everything below it. Each directory precedes its contents."""
         found, todo = {}, [top]
         while todo:
             path = todo.pop()
             status = self.status(path)
             is_directory = stat.S_ISDIR(status.st_mode)
             if not is_directory and not (stat.S_ISREG(status.st_mode) and status.st_nlink == 1):
-                raise OSError(errno.EINVAL, "links and special files can't be mirrored", f"files{path}")
+                raise OSError(errno.EINVAL, "links and special files cannot be mirrored", f"files{path}")
             found[path] = Entry(
                 status.st_mode, status.st_uid, status.st_gid, 0 if is_directory else status.st_size
             )
@@ -185,7 +185,7 @@ class MirroredDirectory:
 
     @contextlib.contextmanager
     def _watched(self) -> Iterator[None]:
-        # Linux reports a lost write to only one of several flushes. No other may return before that is noted.
+        # Linux reports a write error to only one of several concurrent flushes, so flushes are serialized.
         with self._flushing:
             try:
                 yield
@@ -195,7 +195,7 @@ class MirroredDirectory:
 
 
 def _relative(path: str) -> str:
-    """Return a mirrored path as seen from the directory. So both sides have the same limit on its length."""
+    """Return a path relative to the mirrored directory, so that the length limit is the same on both sides."""
     if not path.startswith("/") or ".." in path.split("/"):
         raise PermissionError(errno.EPERM, "the path leaves the directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:

@@ -1,7 +1,10 @@
-"""When a flush may return, during one generation of a primary. This module does no I/O.
+"""Decides when the mirror's primary may let an application's flush return. This module does no I/O.
 
-Each change has a *position* in the stream. After a break the primary sends repairs, and then a *marker*. The peer
-confirms the marker once it has flushed everything. Only from then on do its confirmations count.
+The primary streams changes to its peer, and each change has a sequence number, called its *position*. After
+connecting, the primary first sends *repairs*, which resynchronize the peer's copy, and then a *marker*. The peer
+confirms the marker once it has flushed everything. Until then, its confirmations do not release any flush.
+
+A primary is *alone* (degraded) while it lets flushes return without waiting for the peer.
 """
 
 import enum
@@ -10,39 +13,37 @@ from typing import NamedTuple
 
 
 class MirrorMode(enum.StrEnum):
-    """Where a change must be, beside the primary's own disk, when its flush returns."""
+    """Where a change must be, in addition to the primary's disk, before its flush returns."""
 
     SYNC = "sync"
     """On the secondary's disk."""
     SEMI_SYNC_MEMORY = "semi_sync_memory"
     """In the secondary's page cache."""
     ASYNC = "async"
-    """Nowhere."""
+    """Nowhere else."""
 
 
 class Rules(NamedTuple):
-    """The settings on which all three machines must agree.
-
-    A primary goes on alone once a flush has waited for `alone_after_s`. None means never.
-    """
+    """The settings on which all three machines must agree."""
 
     mode: MirrorMode = MirrorMode.SYNC
     lease_s: float = 0.8
     alone_after_s: float | None = None
+    """How long a flush waits for the peer before the primary continues alone. None means forever."""
 
     @property
     def heartbeat_s(self) -> float:
-        """The time between two signs of life."""
+        """The interval between heartbeats."""
         return self.lease_s / 8
 
     @property
     def takeover_s(self) -> float:
-        """The silence after which a side may take over. The margin lets the old primary kill its application."""
+        """How long the primary must be silent before a takeover. The margin lets it kill its application first."""
         return 1.5 * self.lease_s
 
 
 class PrimaryTerm:
-    """One generation of a primary. It ends for good when its lease runs out."""
+    """One period (generation) in which a side is primary. It ends permanently when the lease expires."""
 
     def __init__(self, rules: Rules, generation: int, *, asked_s: float) -> None:
         self.generation = generation
@@ -50,15 +51,15 @@ class PrimaryTerm:
         self._rules = rules
         self._lease_s = asked_s + rules.lease_s
         self._waiting: dict[int, float] = {}
-        """When each open flush began, by its position."""
+        """The start time of each pending flush, by position."""
         self._copied: float = -1
-        """No flush up to this position waits for the peer."""
+        """Flushes up to this position no longer need to wait for the peer."""
         self._confirmed = -1
         self._goal: int | None = None
         """The marker is due when the peer has confirmed this position. None until the repairs are sent."""
         self._marker: int | None = None
 
-    def lasts(self, now_s: float) -> bool:
+    def is_active(self, now_s: float) -> bool:
         """Return whether this side is still the primary."""
         if now_s >= self._lease_s:
             self.end()
@@ -66,7 +67,7 @@ class PrimaryTerm:
 
     def renew(self, asked_s: float, now_s: float) -> None:
         """Note that the witness or the peer has answered a heartbeat that was sent at `asked_s`."""
-        if self.lasts(now_s):
+        if self.is_active(now_s):
             self._lease_s = max(self._lease_s, asked_s + self._rules.lease_s)
 
     def end(self) -> None:
@@ -74,12 +75,12 @@ class PrimaryTerm:
         self._lease_s = -math.inf
 
     def begin_flush(self, position: int, now_s: float) -> None:
-        """Note a flush."""
+        """Record the start of a flush."""
         self._waiting[position] = now_s
 
     def end_flush(self, position: int, now_s: float) -> bool:
-        """Return whether a flush may return now, provided that the own disk has it."""
-        if self.lasts(now_s) and (self.alone or position <= self._copied):
+        """Return whether a flush that has completed on the local disk may return to the application."""
+        if self.is_active(now_s) and (self.alone or position <= self._copied):
             del self._waiting[position]
             return True
         return False
@@ -87,17 +88,17 @@ class PrimaryTerm:
     def wants_to_be_alone(self, now_s: float) -> bool:
         """Return whether a flush has waited too long.
 
-        In `async`, a new primary must first record that its peer may hold another history, or repair that peer.
+        In `async`, a new primary's flushes wait until it has repaired its peer or recorded that the peer is stale.
         """
         limit_s = 0.0 if self._rules.mode is MirrorMode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
             return False
-        if self._marker is not None and not self.in_sync:  # a short limit would void every marker
+        if self._marker is not None and not self.in_sync:  # the peer needs time to confirm the marker
             limit_s = max(limit_s, self._rules.takeover_s)
         return any(at > self._copied and now_s >= since_s + limit_s for at, since_s in self._waiting.items())
 
     def go_alone(self) -> None:
-        """Stop waiting for the peer. The witness has recorded that. Only a new marker ends this state."""
+        """Stop waiting for the peer until the next marker. The witness must already have recorded this."""
         self.alone, self._marker = True, None
         if self._goal is not None:
             self._goal = max(self._goal, *self._waiting, 0)
@@ -113,7 +114,9 @@ class PrimaryTerm:
         """Whether the peer has nearly caught up, so that flushes can wait for it again."""
         if self._marker is not None or self._goal is None or self._confirmed < self._goal:
             return False
-        return not self.alone or all(at > self._goal for at in self._waiting)  # those have waited long enough
+        return not self.alone or all(
+            at > self._goal for at in self._waiting
+        )  # let older flushes return first
 
     def mark(self, position: int) -> None:
         """Note that the marker is in the stream."""

@@ -1,7 +1,8 @@
-"""The directory as the application sees it: a FUSE file system that passes each change to the primary.
+"""The FUSE file system through which the application uses the mirrored directory on the primary.
 
-A call that can't be mirrored fails: links, special files, extended attributes, `fallocate`, and a rename that
-swaps. A removed file that is still open works on, and is not mirrored: no restart could find it.
+Operations that cannot be mirrored fail: links, special files, extended attributes, `fallocate` and
+`RENAME_EXCHANGE`. A file that is deleted while open remains usable, but its changes are no longer mirrored,
+because the file would not exist after a restart.
 """
 
 import contextlib
@@ -26,14 +27,14 @@ _DETACH = 2  # MNT_DETACH
 _NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _THREADS = 1000
-"""Each waiting flush takes a thread, and reads need one, too."""
+"""The thread limit is high because each waiting flush occupies a thread, and reads must still be served."""
 _END_S = 5.0
 _STATUS = ("st_mode", "st_ino", "st_nlink", "st_uid", "st_gid", "st_size", "st_blocks")
 _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
 
 
 class FileCalls:
-    """The operations that mfusepy calls. A removed file has no `path`. Each raises OSError."""
+    """The operations that mfusepy calls. `path` is None for a deleted file. All methods can raise OSError."""
 
     use_ns = True
 
@@ -85,7 +86,7 @@ class FileCalls:
     releasedir = release
 
     def read(self, path: str | None, size: int, offset: int, file: int) -> bytes:
-        self._primary.require()
+        self._primary.require_active()
         return os.pread(file, size, offset)
 
     def write(self, path: str | None, data: bytes, offset: int, file: int) -> int:
@@ -142,7 +143,7 @@ class FileCalls:
     symlink = mknod = link
 
     def _directory(self) -> MirroredDirectory:
-        self._primary.require()
+        self._primary.require_active()
         return self._primary.directory
 
     def _open(self, path: str, flags: int) -> int:
@@ -166,29 +167,29 @@ class FileCalls:
 
 class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
     def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> Any:
-        """Refuse the flags that mfusepy would drop. A swap would otherwise destroy one of the files."""
+        """Reject flags that mfusepy would ignore. Otherwise, `RENAME_EXCHANGE` would destroy one of the files."""
         return -errno.EINVAL if flags & ~_NOREPLACE else super().rename_fuse_3(old, new, flags)
 
     def truncate_fuse_3(self, path: bytes | None, length: int, file: Any) -> Any:
-        """Pass the open file on, because a removed one has no path."""
+        """Truncate by file handle, because a deleted file has no path."""
         return self.ftruncate(path, length, file)
 
 
 def is_mounted(point: Path) -> bool:
-    """Return whether a mirror has mounted this directory, even a dead one."""
+    """Return whether a mirror is mounted at `point`, even if its process has exited."""
     escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in str(point))
     return f"\nacked-mirror {escaped} " in "\n" + os.fsdecode(Path("/proc/self/mounts").read_bytes())
 
 
 def unmount(point: Path) -> None:
-    """Detach what a mirror has mounted. Any other file system stays."""
+    """Detach the mirror that is mounted at `point`, if any. Other file systems are left mounted."""
     if is_mounted(point):
         ctypes.CDLL(None).umount2(bytes(point), _DETACH)
 
 
 @contextlib.contextmanager
 def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
-    """Mount the primary's directory for all users, with the kernel's checks of permissions. Raises OSError."""
+    """Mount the primary's directory for all users, with permissions checked by the kernel. Raises OSError."""
     os.close(open_without_links(point, os.O_PATH))  # libfuse would follow a link
     calls, ended = FileCalls(primary), threading.Event()
 
@@ -199,7 +200,7 @@ def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
         if (mfusepy.fuse_version_major, mfusepy.fuse_version_minor) >= (3, 12):
             options["max_threads"] = _THREADS
         with contextlib.suppress(RuntimeError):  # libfuse has printed the reason
-            # Without `hard_remove`, a rename onto an open file would take two steps, and a crash could part them.
+            # Without `hard_remove`, a rename onto an open file would take two steps and not be crash-safe.
             _Fuse(calls, str(point), fsname="acked-mirror", hard_remove=True, max_idle_threads=16, **options)
         ended.set()
         calls.ready.set()
@@ -209,9 +210,9 @@ def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
     spawn(run)
     calls.ready.wait()
     if ended.is_set():
-        raise OSError(f"{point} can't be mounted")
+        raise OSError(f"{point} cannot be mounted")
     try:
         yield
     finally:
         unmount(point)
-        ended.wait(_END_S)  # the mount ends with the last process that uses it
+        ended.wait(_END_S)  # FUSE returns when no process uses the mount any longer

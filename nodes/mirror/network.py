@@ -1,7 +1,8 @@
-"""Blocking TCP connections that carry the frames of `nodes.reference.wire`.
+"""Authenticated, blocking TCP connections between the mirror's machines, framed as in `nodes.reference.wire`.
 
-A mirror's connection begins with two requests. The ends exchange nonces, and then their `evidence_items` of the
-secret. The caller proves it first, so a stranger who calls gets nothing against which to try guesses.
+A connection begins with a handshake. The two ends exchange nonces, and then each proves with an HMAC that it knows
+the shared secret. The client sends its proof first, so an unauthenticated client receives nothing that it could
+use to guess the secret offline.
 """
 
 import contextlib
@@ -21,24 +22,24 @@ from nodes.reference.wire import FrameSplitter, ProtocolError, pack, to_json
 Message = dict[str, Any]
 
 BROKEN = (OSError, LookupError, TypeError, ValueError, OverflowError)
-"""What a broken connection or a malformed message raises."""
+"""The exceptions that a broken connection or a malformed message can raise."""
 
-MOST_STRANGERS = 128
-"""The most connections that have not yet proved the secret. One more ends the oldest."""
+MAX_UNAUTHENTICATED = 128
+"""The maximum number of unauthenticated connections. At this limit, a new connection closes the oldest."""
 
-_STRANGER_BYTES = 512
+_HANDSHAKE_BYTES = 512
 
 
-def evidence_items(secret: str, address: tuple[str, int], *nonces: object) -> list[str]:
-    """Return the proofs of the caller and of the machine at `address`. Neither is valid on another connection."""
+def auth_proofs(secret: str, address: tuple[str, int], *nonces: object) -> list[str]:
+    """Return the HMACs of the client and of the server at `address`. They are valid only for these nonces."""
     texts = (to_json([role, address, nonces]) for role in ("caller", "called"))
     return [hmac.digest(secret.encode(), text, "sha256").hex() for text in texts]
 
 
-def require_evidence(message: Message, expected: str) -> None:
+def require_proof(message: Message, expected: str) -> None:
     """Raise PermissionError unless the message has the expected proof."""
     if not hmac.compare_digest(to_json(message.get("evidence")), to_json(expected)):
-        raise PermissionError("the other end has another secret")
+        raise PermissionError("the other end uses a different secret")
 
 
 def frame(header: Message, data: bytes = b"") -> bytes:
@@ -54,9 +55,9 @@ def spawn(work: Callable[..., object], *arguments: object) -> threading.Thread:
 
 
 class Connection:
-    """One thread may receive while others send. All methods raise OSError.
+    """A connection on which one thread may receive while others send. All methods can raise OSError.
 
-    `receive` fails after `silence_s` without a byte. `send` has no timeout, but `shut_down` ends it.
+    `receive` fails if no data arrives for `silence_s`. `send` has no timeout, but `shut_down` interrupts it.
     """
 
     def __init__(self, connected: socket.socket, source: str, silence_s: float) -> None:
@@ -75,26 +76,26 @@ class Connection:
     def open(
         cls, address: tuple[str, int], secret: str, silence_s: float, *, source: str | None = None
     ) -> "Connection":
-        """Connect within `silence_s`, and exchange the proofs."""
+        """Connect within `silence_s`, and perform the client's part of the handshake."""
         connected = socket.create_connection(address, silence_s, (source, 0) if source else None)
         self, nonce = cls(connected, address[0], silence_s), secrets.token_hex(16)
         try:
-            ours, theirs = evidence_items(secret, address, nonce, self.ask({"nonce": nonce}).get("nonce"))
-            require_evidence(self.ask({"evidence": ours}), theirs)
+            ours, theirs = auth_proofs(secret, address, nonce, self.ask({"nonce": nonce}).get("nonce"))
+            require_proof(self.ask({"evidence": ours}), theirs)
         except OSError:
             self.close()
             raise
         return self
 
     def admit(self, address: tuple[str, int], secret: str) -> None:
-        """Exchange the proofs with one who has called `address`."""
-        self._allowed_bytes = _STRANGER_BYTES
+        """Perform the server's part of the handshake. `address` is the address on which the server listens."""
+        self._allowed_bytes = _HANDSHAKE_BYTES
         (request, _), nonce = self.receive(), secrets.token_hex(16)
-        theirs, ours = evidence_items(secret, address, request.get("nonce"), nonce)
+        theirs, ours = auth_proofs(secret, address, request.get("nonce"), nonce)
         self.reply(request, {"nonce": nonce})
         request, _ = self.receive()
         try:
-            require_evidence(request, theirs)
+            require_proof(request, theirs)
         except PermissionError:
             self.reply(request, {"refused": "wrong secret"})
             raise
@@ -114,7 +115,7 @@ class Connection:
                     raise ConnectionError("the other end closed the connection")
                 self._allowed_bytes -= len(data)
                 if self._allowed_bytes < 0:
-                    raise ConnectionError("the other end has sent too much before its proof")
+                    raise ConnectionError("the other end sent too much data before authenticating")
                 self._frames.extend(self._splitter.feed(data))
             except BlockingIOError:
                 raise TimeoutError("the other end is silent") from None
@@ -135,7 +136,7 @@ class Connection:
         self.send(frame({"id": request.get("id"), **answer}))
 
     def shut_down(self) -> None:
-        """Make every call fail, also those that wait now."""
+        """Make all calls fail, including calls that are currently blocked."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -154,12 +155,12 @@ def serve(
     secret: str | None,
     machines: Container[str] = (),
 ) -> None:
-    """Answer requests for ever, with a thread for each connection. Without a `secret`, anybody may ask.
+    """Answer requests forever, with one thread per connection. If `secret` is None, clients are not authenticated.
 
-    Strangers from other addresses can't displace the connections of the `backend`.
+    When there are too many unauthenticated connections, those from the addresses in `machines` are closed last.
     """
     listener = socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
-    strangers: dict[Connection, None] = {}
+    unauthenticated: dict[Connection, None] = {}
 
     def converse(connection: Connection) -> None:
         with contextlib.suppress(*BROKEN), contextlib.closing(connection):
@@ -167,7 +168,7 @@ def serve(
                 if secret is not None:
                     connection.admit(address, secret)
             finally:
-                strangers.pop(connection, None)
+                unauthenticated.pop(connection, None)
             while True:
                 request, _ = connection.receive()
                 connection.reply(request, answer(request, connection))
@@ -178,9 +179,9 @@ def serve(
         except OSError:  # no descriptor is left
             time.sleep(0.1)
             continue
-        if len(waiting := strangers.copy()) >= MOST_STRANGERS:
+        if len(waiting := unauthenticated.copy()) >= MAX_UNAUTHENTICATED:
             oldest = min(waiting, key=lambda each: each.source in machines)
-            strangers.pop(oldest, None)
+            unauthenticated.pop(oldest, None)
             oldest.shut_down()
-        strangers[connection := Connection(accepted, source, silence_s)] = None
+        unauthenticated[connection := Connection(accepted, source, silence_s)] = None
         spawn(converse, connection)

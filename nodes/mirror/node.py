@@ -1,7 +1,4 @@
-"""What the threads of one side share: its decisions, its files and its state on disk.
-
-A machine's own state in one sector, which is overwritten in place: atomically, and also on a full disk.
-"""
+"""The state that the threads of one mirror server share, and the file in which that state is saved."""
 
 import contextlib
 import fcntl
@@ -18,11 +15,11 @@ from typing import Any
 from nodes.mirror.files import MirroredDirectory, open_without_links
 from nodes.mirror.network import Connection
 from nodes.mirror.settings import Settings, require_private
-from nodes.mirror.side import CopyState, Saved, Side, WitnessRecord
+from nodes.mirror.side import CopyState, SavedState, Side, WitnessRecord
 
 
 def record_of(fields: list[object] | None) -> WitnessRecord | None:
-    """Return a record that came as JSON. Raises TypeError."""
+    """Convert a JSON list to a witness record. Raises TypeError if the list is malformed."""
     match fields:
         case None:
             return None
@@ -32,39 +29,40 @@ def record_of(fields: list[object] | None) -> WitnessRecord | None:
 
 
 class LineLog:
-    """Prints lines to the standard error. A line that repeats the last one on its subject is left out."""
+    """Logs lines to standard error, and omits a line if it repeats the previous line with the same subject."""
 
     def __init__(self) -> None:
         self._last: dict[str, str] = {}
 
-    def say(self, subject: str, text: object) -> None:
-        """Print a line. It may quote other machines, so it is escaped."""
+    def write(self, subject: str, text: object) -> None:
+        """Log a line. The text is escaped because it may come from another machine."""
         if self._last.get(subject) != (line := f"{subject}: {text}".encode("unicode_escape").decode()):
             self._last[subject] = line
             sys.stderr.write(f"{time.strftime('%F %T')} {line}\n")
 
 
 class MirrorNode:
-    """One side. `lock` guards `side` and its term, and `changed` wakes those who wait for a role or a save.
-
-    A term or a stream holds `role` while it uses the files. `position` is how far the files have come in the
-    stream, or None while they are repaired. No flush has returned with only one copy since `alone_s`.
-    """
+    """The shared state of one side: its role, its files and its saved state."""
 
     def __init__(self, settings: Settings, name: str) -> None:
         self.settings = settings
         self.log = LineLog()
         self.lock = threading.RLock()
+        """Protects `side` and its term."""
         self.changed = threading.Condition(self.lock)
+        """Notified when the role or the saved state changes."""
         self.role = threading.Lock()
+        """Held by the primary or secondary role while it uses the files."""
         self.position: int | None = None
+        """The stream position of the last change applied to the files, or None while they are being repaired."""
         self.alone_s = time.monotonic()
-        self._file, self._boot = StateFile(settings.data), boot()
+        """When a flush last returned with only one copy, or when the process started."""
+        self._file, self._boot = StateFile(settings.data), boot_token()
         files = self._file.directory / "files"
         if files.is_symlink():
             raise OSError(f"{settings.data}/files must be a directory, not a link")
-        if not files.exists():  # whatever the state says, this side has no copy
-            self._file.write([*Saved(), self._boot])
+        if not files.exists():  # this side has no copy, regardless of the saved state
+            self._file.write([*SavedState(), self._boot])
             files.mkdir()
         self.side = Side(name, settings.rules, self._load(), time.monotonic())
         self.directory = MirroredDirectory(files, self._flush_failed)
@@ -74,67 +72,70 @@ class MirrorNode:
         address, secret = (name, self.settings.port), self.settings.secret
         return contextlib.closing(Connection.open(address, secret, silence_s, source=self.side.name))
 
-    def hear_mark(self, mark: int) -> None:
-        """Pass the peer's mark to the side, and have the side's next one saved."""
+    def receive_mark(self, mark: int) -> None:
+        """Pass the peer's mark (see `side`) to this side, and wake the thread that saves the state."""
         with self.lock:
-            self.side.hear_mark(mark, time.monotonic())
-            if self.side.wanted != self.side.durable:
+            self.side.receive_mark(mark, time.monotonic())
+            if self.side.desired != self.side.durable:
                 self.changed.notify_all()
 
-    def await_saved(self, lasts: Callable[[], bool]) -> None:
-        """Wait, with the lock, until the side's state is on its disk. Raises OSError if the role ends first."""
+    def await_saved(self, is_active: Callable[[], bool]) -> None:
+        """Wait until the state is on disk. The caller holds `lock`. Raises OSError if the role ends first."""
         self.changed.notify_all()
-        while lasts():
-            if self.side.durable == self.side.wanted:
+        while is_active():
+            if self.side.durable == self.side.desired:
                 return
             self.changed.wait(self.settings.rules.heartbeat_s)
         raise OSError("this side has lost its role")
 
     def keep_saving(self) -> None:
-        """Keep the disk equal to the side's state, for ever."""
+        """Save the side's state whenever it changes. This method never returns."""
         side = self.side
         while True:
             with self.lock:
-                self.changed.wait_for(lambda: side.durable != side.wanted)
-                state, side.durable = side.wanted, None
+                self.changed.wait_for(lambda: side.durable != side.desired)
+                state, side.durable = side.desired, None
             try:
                 self._file.write([*state, self._boot])
             except OSError as error:
-                self.log.say("state", f"can't be saved: {error}")
+                self.log.write("state", f"cannot be saved: {error}")
                 time.sleep(self.settings.rules.heartbeat_s)
                 continue
             with self.lock:
                 side.saved(state)
                 self.changed.notify_all()
 
-    def _load(self) -> Saved:
+    def _load(self) -> SavedState:
         try:
             if (fields := self._file.read()) is None:
-                return Saved()
-            copy, acted, volatile, *mark, boot = fields
-            saved = Saved(CopyState(copy), record_of(acted), volatile, *map(int, mark))
+                return SavedState()
+            copy, acted, volatile, *mark, boot_token = fields
+            saved = SavedState(CopyState(copy), record_of(acted), volatile, *map(int, mark))
         except (TypeError, ValueError):
-            return Saved(CopyState.INCONSISTENT)
-        return saved if boot == self._boot else saved.after_power_cut()
+            return SavedState(CopyState.INCONSISTENT)
+        return saved if boot_token == self._boot else saved.after_power_cut()
 
     def _flush_failed(self) -> None:
         with self.lock:
             self.side.flush_failed()
             self.changed.notify_all()
-        self.log.say("disk", "a flush has failed")
+        self.log.write("disk", "a flush has failed")
 
 
 SECTOR = 512
 
 
 class StateFile:
-    """The file `state` in a private directory. Only one process at a time can have it. All methods raise OSError."""
+    """The file `state` in a private directory, locked by one process. All methods can raise OSError.
+
+    The file is a single sector that is overwritten in place, so a write is atomic and succeeds on a full disk.
+    """
 
     def __init__(self, directory: Path) -> None:
         checked = open_without_links(directory, os.O_DIRECTORY)
         require_private(checked, directory)
         self.directory = Path(f"/proc/self/fd/{checked}")
-        """The directory that was checked, even if another one takes its name."""
+        """A path to the directory that was checked, which stays valid if the directory is renamed or replaced."""
         self._file = open_without_links("state", os.O_RDWR | os.O_CREAT, checked)
         require_private(self._file, directory / "state")
         self._named = False
@@ -161,10 +162,10 @@ class StateFile:
         self._named = True
 
 
-def boot() -> str:
-    """Return a text that changes whenever this machine may have lost its page cache.
+def boot_token() -> str:
+    """Return a token that changes whenever this machine may have lost its page cache.
 
-    The kernel's boot id would not do: containers share it, and may lose their disks' caches one by one.
+    The kernel's boot ID is not suitable, because containers share it but can lose their disk caches separately.
     """
     path, fresh = Path(f"/dev/shm/acked-mirror-boot-{os.geteuid()}"), secrets.token_hex(8)  # noqa: S108
     with contextlib.suppress(OSError):

@@ -1,12 +1,9 @@
-"""The primary's end of the stream: it orders the application's changes, sends them, and lets flushes wait.
+"""The mirror's primary role: streams the application's changes to the peer, and blocks flushes until confirmed.
 
-The changes that make the peer's copy equal to the primary's, while the application goes on.
-
-First the names, sizes and owners are made equal, in one step. From then on the peer can repeat each change of the
-application. Then each block is compared with the hash that the peer took at the start. A later change has reached
-both copies, so a block is equal on both if the rest of it is, and an equal hash shows that.
-
-The caller must hold the application's changes back during each method, and keep the order of all changes.
+After each connection, `Repairs` resynchronizes the peer's copy while the application keeps running. First, the
+names, sizes and owners of all files are made equal in one step, after which the peer can apply each new change.
+Then each block is compared with the hash that the peer computed at the start, and is sent if it differs. Changes
+made in the meantime reach both copies, so a block whose hash still matches is equal in both.
 """
 
 import contextlib
@@ -25,17 +22,17 @@ from nodes.mirror.node import MirrorNode
 from nodes.mirror.side import MARK_S
 
 QUEUE_BYTES = 2 << 20
-"""The application waits while this much is unsent."""
+"""The application is blocked while this many bytes are waiting to be sent."""
 
 BATCH_BYTES = 1 << 18
-"""Changes wait for the next flush or heartbeat, unless they are this large."""
+"""Queued changes are sent at the next flush or heartbeat, or as soon as they reach this size."""
 
 _GIVE_WAY_S = 1e-4
-"""Python's locks are not fair. Without a pause, the repairs would keep the application out."""
+"""A pause between repair steps. Python's locks are not fair, so repairs could starve the application."""
 
 
 class _Link:
-    """One connection to the peer, and what is not yet sent. The peer takes changes once there are `repairs`."""
+    """A connection to the peer and its send queue. Changes are queued only after `repairs` is set."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -45,7 +42,7 @@ class _Link:
 
 
 class MirrorPrimary:
-    """One term. Once it is over, every call of the application fails with EIO."""
+    """Acts as the primary for one term. After the term ends, every call of the application fails with EIO."""
 
     def __init__(self, node: MirrorNode, term: PrimaryTerm) -> None:
         self.directory = node.directory
@@ -56,23 +53,23 @@ class MirrorPrimary:
         self._link: _Link | None = None
         self._position = node.position = 0
 
-    def lasts(self) -> bool:
+    def is_active(self) -> bool:
         """Return whether this side is still the primary."""
         with self._node.lock:
-            return self._term.lasts(time.monotonic())
+            return self._term.is_active(time.monotonic())
 
-    def require(self) -> None:
+    def require_active(self) -> None:
         """Raise OSError unless this side is still the primary."""
-        if not self.lasts():
+        if not self.is_active():
             raise OSError(errno.EIO, "this side is no longer the primary")
 
     @contextlib.contextmanager
     def changing(self) -> Iterator[Callable[[Change], None]]:
-        """Hold other changes back. The caller changes the files, and passes each change to what this yields."""
+        """Block other changes, and yield a function that the caller must call with each change that it makes."""
         with self._order:
             with self._node.lock:
                 self._await_room()
-                self.require()
+                self.require_active()
             yield self._add_change
 
     def flush(self, path: str, file: int, *, data_only: bool) -> None:
@@ -84,10 +81,10 @@ class MirrorPrimary:
         try:
             self.directory.flush(file, data_only=data_only)
         finally:
-            self.require()
+            self.require_active()
         with node.lock:
             while not term.end_flush(position, time.monotonic()):
-                self.require()
+                self.require_active()
                 self._confirmed.wait(self._rules.heartbeat_s)
             if term.alone:
                 node.alone_s = time.monotonic()
@@ -97,7 +94,7 @@ class MirrorPrimary:
         self._keep_connected("stream", self._stream)
 
     def keep_renewing(self) -> None:
-        """Ask the peer for the lease, until the term is over. In the stream, a request could wait behind data."""
+        """Renew the lease with the peer until the term ends, on a separate connection that data cannot delay."""
         self._keep_connected("lease", self._renew)
 
     def close(self) -> None:
@@ -110,19 +107,19 @@ class MirrorPrimary:
 
     def _keep_connected(self, subject: str, use: Callable[[Connection], None]) -> None:
         node = self._node
-        while self.lasts():
+        while self.is_active():
             try:
                 with node.connect(
                     node.settings.peer_of(node.side.name), self._rules.takeover_s
                 ) as connection:
                     use(connection)
             except BROKEN as error:
-                node.log.say(subject, error)
+                node.log.write(subject, error)
             time.sleep(self._rules.heartbeat_s)
 
     def _renew(self, connection: Connection) -> None:
         request = {"op": "renew", "generation": self._term.generation}
-        while self.lasts():
+        while self.is_active():
             asked_s = time.monotonic()
             if connection.ask(request)["renewed"]:
                 with self._node.lock:
@@ -130,22 +127,22 @@ class MirrorPrimary:
             time.sleep(self._rules.heartbeat_s)
 
     def _stream(self, connection: Connection) -> None:
-        """Read the peer's survey and its confirmations, until the connection breaks."""
+        """Read the peer's file list, block hashes and confirmations until the connection breaks."""
         node = self._node
         with node.lock:
-            self.require()  # a later term's mark must not vouch for this one
-            request = {"op": "stream", "record": node.side.wanted.acted, "mark": node.side.saved_mark}
+            self.require_active()  # do not send a mark that belongs to a later term
+            request = {"op": "stream", "record": node.side.desired.acted, "mark": node.side.saved_mark}
         if "ahead" in (answer := connection.ask(request | {"rules": self._rules})):
-            node.hear_mark(answer["ahead"])
+            node.receive_mark(answer["ahead"])
             raise OSError(
-                "the peer's copy is newer, so this side overwrites nothing. Was it put back to a snapshot?"
+                "the peer's copy is newer, so this side overwrites nothing. Was it restored from a snapshot?"
             )
-        node.log.say("stream", "connected")
+        node.log.write("stream", "connected")
         link = self._link = _Link(connection)
         spawn(self._send, link)
         entries, hashes = dict[str, Entry](), dict[str, list[bytes]]()
         try:
-            while self.lasts():
+            while self.is_active():
                 message, data = connection.receive()
                 if message["op"] == "confirm":
                     self._take_confirmation(link, message)
@@ -162,7 +159,7 @@ class MirrorPrimary:
         term = self._term
         with self._node.lock:
             if self._link is link:
-                self._node.hear_mark(message["mark"])
+                self._node.receive_mark(message["mark"])
                 term.confirm(message["position"])
                 self._confirmed.notify_all()
                 if term.wants_marker:
@@ -170,7 +167,7 @@ class MirrorPrimary:
 
     def _send(self, link: _Link) -> None:
         due_s = 0.0
-        with contextlib.suppress(OSError):  # the thread that receives notices the break, too
+        with contextlib.suppress(OSError):  # the receiving thread handles a broken connection
             while self._link is link:
                 with self._node.lock:
                     self._filled.wait_for(lambda: link.urgent, due_s - time.monotonic())
@@ -204,7 +201,7 @@ class MirrorPrimary:
                 if self._link is link:
                     self._term.repaired(self._add({"op": "repaired"}, urgent=True))
         except OSError as error:
-            self._node.log.say("repairs", error)
+            self._node.log.write("repairs", error)
             link.connection.shut_down()
 
     def _add_repairs(self, link: _Link, changes: list[Change]) -> None:
@@ -219,7 +216,7 @@ class MirrorPrimary:
             self._add({"op": "change", "change": change[:3]}, change.data)
 
     def _add(self, message: Message, data: bytes = b"", *, urgent: bool = False) -> int:
-        """Give a message the next position, and queue it if the peer can take it. The caller has the lock."""
+        """Assign the next position to a message, and queue it if the peer is ready. The caller holds the lock."""
         self._position = self._node.position = self._position + 1
         if (link := self._link) and link.repairs:
             link.queue += frame(message, data)
@@ -229,7 +226,7 @@ class MirrorPrimary:
         return self._position
 
     def _await_room(self) -> None:
-        """Wait while the queue is full. A primary that can do without its peer drops one that takes nothing."""
+        """Wait while the queue is full. If the primary may continue alone, disconnect a stalled peer."""
         needs_peer = self._rules.mode is not MirrorMode.ASYNC and self._rules.alone_after_s is None
         limit_s = None if needs_peer else self._rules.takeover_s
         if (link := self._link) and not self._drained.wait_for(
@@ -238,7 +235,7 @@ class MirrorPrimary:
             self._break(link)
 
     def _break(self, link: _Link | None) -> None:
-        """Drop a link and its queue. The next comparison finds what the peer has missed."""
+        """Drop a connection and its queue. The next resynchronization sends what the peer has missed."""
         if link is not None and link is self._link:
             self._link = None
             self._term.disconnect()
@@ -248,12 +245,12 @@ class MirrorPrimary:
 
 
 _STEP = 16
-"""The number of blocks for which the application waits at a time."""
+"""The number of blocks that are compared in one step, during which the application is blocked."""
 
 
 @dataclass
 class _Pending:
-    """A file that is compared up to `block`. Its blocks from `end` on are newer than the comparison."""
+    """A file that has been compared up to `block`. Blocks from `end` on were added after the comparison began."""
 
     hashes: bytes
     end: int
@@ -261,7 +258,10 @@ class _Pending:
 
 
 class Repairs:
-    """One comparison with a peer that has these `entries`, and these `hashes` of each file's blocks."""
+    """Computes the changes that resynchronize a peer, given the peer's `entries` and block `hashes`.
+
+    The caller must block the application's changes during each method, and must send all changes in order.
+    """
 
     def __init__(
         self, directory: MirroredDirectory, entries: Mapping[str, Entry], hashes: Mapping[str, bytes]
@@ -287,7 +287,7 @@ class Repairs:
         writes = []
         for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
-            # Where the peer had no block, it has zeros now.
+            # If the peer lacked this block, its file has been extended with zeros.
             if block_hash(block) != theirs if theirs else block.strip(b"\0"):
                 writes.append(Change("write", path, (number * BLOCK,), block))
         file.block += _STEP

@@ -1,7 +1,8 @@
-"""The secondary's end of the stream: it repeats the primary's calls and flushes, one after the other.
+"""The mirror's secondary role: applies the primary's changes and flushes in order.
 
-No change is made before every earlier flush has ended. So the copy is always a state that a power cut could have
-left on the primary's disk. That holds from the marker on. Before it, the copy is marked as inconsistent.
+A change is applied only after all earlier flushes have completed. The copy is therefore always in a state that a
+power cut could have left on the primary's disk. The exception is resynchronization: from the first repair until
+the marker (see `flush_rules`), the copy is recorded as inconsistent.
 """
 
 import contextlib
@@ -18,41 +19,41 @@ from nodes.mirror.node import MirrorNode
 from nodes.mirror.side import MARK_S, Stream
 
 _HASHES = 1 << 16
-"""The most hashes in one message."""
+"""The maximum number of hashes in one message."""
 
 
 class Secondary:
-    """Follows one stream. The caller holds the node's `role`."""
+    """Applies one stream from the primary. The caller must hold the lock `MirrorNode.role`."""
 
     def __init__(self, node: MirrorNode, stream: Stream, connection: Connection) -> None:
         self._node, self._stream, self._connection = node, stream, connection
         self._position = self._confirmed = -1
         self._repairing = False
         self._heard_s = self._busy_s = 0.0
-        """When the side last heard a mark, and until when the next one gives way to flushes."""
+        """When the last mark (see `side`) was accepted, and until when marks are ignored in favor of flushes."""
 
     def follow(self) -> NoReturn:
-        """Send the survey, and then repeat what comes. Ends with one of `network.BROKEN`."""
+        """Send the file list and block hashes, and apply the stream until one of `network.BROKEN` is raised."""
         node = self._node
         spawn(self._keep_confirming)
         try:
-            self._survey()
+            self._send_file_list()
             while True:
                 message, data = self._connection.receive()
-                self._require()
+                self._require_active()
                 if message["op"] == "heartbeat":
                     if (now_s := time.monotonic()) >= self._busy_s:
                         self._heard_s = now_s
-                        node.hear_mark(message["mark"])
+                        node.receive_mark(message["mark"])
                     self._confirm()
                 else:
                     self._position = message.get("position", self._position + 1)
-                    self._repeat(message, data)
+                    self._apply(message, data)
                     node.position = self._position if self._stream.marked else None
         finally:
             node.position = None
 
-    def _survey(self) -> None:
+    def _send_file_list(self) -> None:
         for path, entry in self._node.directory.reload().items():
             hashes = self._hashes(path) if entry.size else iter(())
             while True:
@@ -63,7 +64,7 @@ class Secondary:
         self._connection.send(frame({"op": "surveyed"}))
 
     def _hashes(self, path: str) -> Iterator[bytes]:
-        """Yield the hashes of a file. A file that the disk can't read is removed, so the next stream sends it."""
+        """Yield the hashes of a file. A file that the disk cannot read is removed, so the next stream sends it."""
         try:
             yield from map(block_hash, self._node.directory.blocks(path))
         except OSError as error:
@@ -74,12 +75,12 @@ class Secondary:
 
     def _begin_repairs(self) -> None:
         with self._node.lock:
-            self._require()
+            self._require_active()
             self._node.side.begin_repairs()
-            self._node.await_saved(self._lasts)
+            self._node.await_saved(self._is_active)
         self._repairing = True
 
-    def _repeat(self, message: Message, data: bytes) -> None:
+    def _apply(self, message: Message, data: bytes) -> None:
         node = self._node
         match message["op"]:
             case "change":
@@ -98,13 +99,13 @@ class Secondary:
             case "marker":
                 node.directory.flush_all()  # an equal hash may have come from the page cache
                 with node.lock:
-                    self._require()
+                    self._require_active()
                     node.side.end_repairs()
-                    node.await_saved(self._lasts)
+                    node.await_saved(self._is_active)
                 self._confirm()
 
     def _flush(self, message: Message) -> None:
-        """Repeat a flush. While flushes keep a slow disk busy, marks get only a tenth of its time."""
+        """Perform a flush. While flushes keep a slow disk busy, saving marks may use only a tenth of its time."""
         began_s = time.monotonic()
         self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()
@@ -118,15 +119,15 @@ class Secondary:
         return frame({"op": "confirm", "position": self._confirmed, "mark": self._node.side.saved_mark})
 
     def _keep_confirming(self) -> None:
-        """Show that this side lives while its disk keeps it busy."""
+        """Repeat the last confirmation periodically, so that a slow disk does not make the primary time out."""
         with contextlib.suppress(OSError):
-            while self._lasts():
+            while self._is_active():
                 time.sleep(self._node.settings.rules.lease_s / 2)
                 self._connection.send(self._confirmation())
 
-    def _lasts(self) -> bool:
+    def _is_active(self) -> bool:
         return self._node.side.stream is self._stream
 
-    def _require(self) -> None:
-        if not self._lasts():
+    def _require_active(self) -> None:
+        if not self._is_active():
             raise OSError("this side no longer follows that stream")

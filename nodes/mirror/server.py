@@ -1,6 +1,7 @@
-"""The process of a side or of the witness. It has the sockets, the clock and the threads, and decides nothing.
+"""The server processes of the file mirror: one for each side and one for the witness.
 
-Runs the application while this side is the primary, and kills it without a remainder.
+This module contains the sockets, the clock and the threads, while the decisions are made in `side`. It also runs
+the application while a side is primary, and kills all of the application's processes when the term ends.
 """
 
 import contextlib
@@ -21,11 +22,11 @@ from nodes.mirror.settings import Settings
 from nodes.mirror.side import Witness, WitnessRecord, WitnessReply, WitnessRequest
 
 FORCE_S = 5.0
-"""How long a forced side tries to reach the witness."""
+"""How long the `force` command waits for the witness to record the new primary."""
 
 
 class WitnessServer:
-    """Answers the sides' requests, each only when the record is on the disk."""
+    """Answers the sides' requests. A changed record is flushed before the reply is sent."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._file = settings, StateFile(settings.data)
@@ -40,7 +41,7 @@ class WitnessServer:
         )
 
     def run(self) -> None:
-        """Serve for ever."""
+        """Serve forever."""
         _serve(self._settings, self._settings.witness, self._answer)
 
     def _answer(self, message: Message, connection: Connection) -> Message:
@@ -58,12 +59,12 @@ class WitnessServer:
             if reply.record != self._saved:
                 self._file.write(reply.record)
                 self._saved = reply.record
-                self._log.say("record", reply.record)
+                self._log.write("record", reply.record)
         return reply._asdict()
 
 
 class SideServer:
-    """Leads whenever the side has a term, and follows a stream whenever the side accepts one."""
+    """Runs one side: as primary while it has a term, and as secondary while it receives a stream."""
 
     def __init__(self, settings: Settings, name: str) -> None:
         self._node = node = MirrorNode(settings, name)
@@ -71,8 +72,8 @@ class SideServer:
         self._followed: Connection | None = None
 
     def run(self) -> None:
-        """Serve for ever. Raises OSError if this machine can't mount the directory."""
-        os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # or mfusepy prefers libfuse 2
+        """Serve forever. Raises OSError if this machine cannot mount the directory."""
+        os.environ.setdefault("FUSE_LIBRARY_NAME", "fuse3")  # otherwise mfusepy prefers libfuse 2
         from nodes.mirror import mount  # it loads libfuse, which the witness does not need
 
         node, point = self._node, self._settings.mount
@@ -99,12 +100,12 @@ class SideServer:
             node.directory.reload()
             with node.lock:
                 self._side.flushed_for(term, time.monotonic())
-                node.await_saved(primary.lasts)
+                node.await_saved(primary.is_active)
         except OSError as error:
-            if primary.lasts():
+            if primary.is_active():
                 raise
-            node.log.say("term", error)
-        return primary.lasts()
+            node.log.write("term", error)
+        return primary.is_active()
 
     def _keep_asking(self) -> None:
         settings, rules = self._settings, self._settings.rules
@@ -114,8 +115,8 @@ class SideServer:
                     while True:
                         self._ask(line)
             except BROKEN as error:
-                self._node.log.say("witness", error)
-            self._node.log.say("state", self._status()["text"])
+                self._node.log.write("witness", error)
+            self._node.log.write("state", self._status()["text"])
             time.sleep(rules.heartbeat_s)
 
     def _ask(self, witness: Connection) -> None:
@@ -125,10 +126,10 @@ class SideServer:
         answer = witness.ask({"op": "request", **request._asdict(), "rules": self._settings.rules})
         reply = WitnessReply(record_of(answer["record"]), answer["nonce"])
         with node.lock:
-            self._side.hear(request, reply, asked_s=asked_s, now_s=time.monotonic())
+            self._side.handle_reply(request, reply, asked_s=asked_s, now_s=time.monotonic())
             node.changed.notify_all()
-        node.log.say("witness", "answers")
-        node.log.say("state", self._status()["text"])
+        node.log.write("witness", "answers")
+        node.log.write("state", self._status()["text"])
         if reply.nonce == request.nonce:
             time.sleep(self._settings.rules.heartbeat_s)
 
@@ -142,22 +143,26 @@ class SideServer:
                 return self._follow(record_of(message["record"]), message["mark"], connection)
             case "renew" if connection.source == self._settings.peer_of(self._side.name):
                 with self._node.lock:
-                    return {"renewed": self._side.promise(message["generation"], time.monotonic())}
+                    return {"renewed": self._side.renew_peer_lease(message["generation"], time.monotonic())}
         return {"refused": "only the peer may send a stream"}
 
     def _status(self) -> Message:
         node, side = self._node, self._side
         with node.lock:
             now_s = time.monotonic()
-            (state, flaw), term = side.state(now_s), side.term(now_s)
+            (state, takeover_obstacle), term = side.state(now_s), side.term(now_s)
             copied = term is not None and term.in_sync
-            note = ("" if copied else "its peer is away or resynchronising") if term else flaw
+            note = (
+                ("" if copied else "its peer is unreachable or resynchronizing")
+                if term
+                else takeover_obstacle
+            )
             return {
                 "state": state,
                 "text": f"{state} ({note})" if note else state,
-                "record": side.wanted.acted,
-                "copy": side.wanted.copy,
-                "current": flaw is None,
+                "record": side.desired.acted,
+                "copy": side.desired.copy,
+                "current": takeover_obstacle is None,
                 "attempts": side.attempts,
                 "position": node.position,
                 "alone_ago_s": now_s - node.alone_s,
@@ -172,28 +177,28 @@ class SideServer:
             if side.term(time.monotonic()) is None:
                 if reason := side.refusal():
                     return {"refused": reason}
-                raise TimeoutError  # the witness may still record it, so this is no refusal
+                raise TimeoutError  # the witness may still record the change, so the outcome is unknown
         return self._status()
 
     def _follow(self, record: WitnessRecord | None, mark: int, connection: Connection) -> Message:
         node, side = self._node, self._side
         with node.lock:
             if side.is_ahead_of(mark) and not side.term(time.monotonic()):
-                node.log.say("stream", "refused, because the peer's copy is older")
+                node.log.write("stream", "refused, because the peer's copy is older")
                 return {"ahead": side.saved_mark}
             if record is None or (stream := side.accept(record, time.monotonic())) is None:
-                return {"refused": "this side leads, or knows a later generation"}
+                return {"refused": "this side is the primary, or knows a later generation"}
             if self._followed is not None:
                 self._followed.shut_down()
             self._followed = connection
-            side.hear_mark(mark, time.monotonic())
+            side.receive_mark(mark, time.monotonic())
             node.changed.notify_all()
         try:
             with node.role:
                 connection.send(frame({}))
                 Secondary(node, stream, connection).follow()
         except BROKEN as error:
-            node.log.say("stream", error)
+            node.log.write("stream", error)
             raise
         finally:
             with node.lock:
@@ -217,32 +222,32 @@ CONFINED = (
     *("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--kill-child", "--mount-proc"),
     *("sh", "-c", '"$@"; exit', "sh"),
 )
-"""A shell is process 1 of a new namespace. It ends with the mirror, and the kernel then kills all the others.
+"""A command prefix that runs a program in a new PID namespace, whose processes are killed when the mirror exits.
 
-The application can't be process 1, because it loses its parent-death signal when it changes its user.
+Process 1 is a shell, because the application would lose its parent-death signal when it changes its user.
 """
 
 _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'
-"""An `umount` may come just before the start. Inside the new namespace, the mount can no longer vanish."""
+"""A script that starts the application only if the mirror is still mounted inside the new namespace."""
 
 
 def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
     """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
 
-    It never starts in the bare directory that an `umount` leaves. The mirror's own process must never enter the
-    mount, because it would wait for itself.
+    The application is never started in an unmounted directory. The mirror's own process must never access the
+    mount, because it would deadlock on its own FUSE request.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
     argv = (*CONFINED, "sh", "-c", _IF_MOUNTED, str(settings.mount), *settings.application)
-    while primary.lasts() and is_mounted():
+    while primary.is_active() and is_mounted():
         again_s = time.monotonic() + RESTART_S
         with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as process:
-            node.log.say("application", "started")
+            node.log.write("application", "started")
             try:
-                while primary.lasts() and process.poll() is None:
+                while primary.is_active() and process.poll() is None:
                     time.sleep(pause_s)
             finally:
                 process.kill()
-        node.log.say("application", f"ended with status {process.returncode}")
-        while primary.lasts() and time.monotonic() < again_s:
+        node.log.write("application", f"ended with status {process.returncode}")
+        while primary.is_active() and time.monotonic() < again_s:
             time.sleep(pause_s)

@@ -1,4 +1,4 @@
-"""The file that configures a mirror. All three machines use the same one (docs/how-to/run-the-mirror.md)."""
+"""Reads the mirror's configuration file, which all three machines share (docs/how-to/run-the-mirror.md)."""
 
 import ipaddress
 import os
@@ -12,7 +12,7 @@ from typing import Any
 from nodes.mirror.flush_rules import MirrorMode, Rules
 
 PORT = 740
-"""Only root can listen there, so no other user can pose as a mirror that is down."""
+"""The default port. It is privileged, so that other users cannot impersonate a mirror that is down."""
 
 SHORTEST_SECRET = 16
 _PLACEHOLDER = "replace this by a long random text"
@@ -20,7 +20,7 @@ _PLACEHOLDER = "replace this by a long random text"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """A machine's name is its IP address. `data` is on its own disk, and the `application` works in `mount`."""
+    """The configuration of a mirror. Machines are identified by their IP addresses."""
 
     sides: tuple[str, ...]
     witness: str
@@ -28,7 +28,9 @@ class Settings:
     secret: str = field(repr=False)
     rules: Rules
     data: Path
+    """The directory on the local disk in which the mirror stores its files and state."""
     mount: Path
+    """The mount point at which the application accesses the files."""
     application: tuple[str, ...]
 
     def peer_of(self, side: str) -> str:
@@ -83,7 +85,7 @@ _DEFAULTS = {
 
 
 def require_private(file: int, path: Path) -> None:
-    """Raise PermissionError unless only this user has rights to an open file or directory, whose name is `path`."""
+    """Raise PermissionError unless the open file or directory at `path` is accessible only to the current user."""
     status, user, name = os.fstat(file), os.geteuid(), shlex.quote(str(path))
     if status.st_uid != user or status.st_mode & 0o077:
         raise PermissionError(
@@ -92,7 +94,7 @@ def require_private(file: int, path: Path) -> None:
 
 
 def read(path: Path) -> Settings:
-    """Read a TOML file. Raises OSError, or ValueError with the field and what it allows."""
+    """Read a TOML file. Raises OSError, or a ValueError that names the invalid field and its allowed values."""
     with path.open("rb") as file:
         require_private(file.fileno(), path)
         given: dict[str, Any] = _DEFAULTS | tomllib.load(file)

@@ -1,19 +1,17 @@
-"""The role of one side: when it leads, follows, takes over or waits. This module does no I/O.
+"""The failover logic of the file mirror: the state machines of a side and of the witness. This module does no I/O.
 
-The caller passes the time and the witness's replies. It keeps the disk equal to `wanted`, and reports each flush
-of that state with `saved`. Whatever must be on disk first waits for that report.
+The witness stores one record, which names the primary and states whether the other side may take over. A side
+updates the record by compare-and-set *before* it takes over or continues alone, so at most one of the two happens.
 
-Two primaries never overlap. A primary holds a lease from the witness or from its peer. The peer takes over only
-when both have heard nothing of the primary for longer than a lease.
+There are never two primaries. A primary holds a lease, which either the witness or its peer can renew. The peer
+takes over only when neither it nor the witness has heard from the primary for longer than a lease.
 
-Marks keep an old copy from overwriting a newer one. The sides count upwards in turns: each saves its peer's mark
-plus one, and sends that number only once it is on the disk. So no crash leaves a side more than one behind, but a
-snapshot does.
+A counter, called the *mark*, prevents an old copy from overwriting a newer one. The sides increment it in turns:
+each saves its peer's mark plus one, and sends that number only after it is on disk. A crash therefore leaves a
+side at most one behind. A larger gap shows that the side was restored from a snapshot.
 
-The witness keeps one record, and changes it by compare-and-set. This module does no I/O.
-
-The record says who leads, and whether the other side may take over. A side changes the record *before* it takes
-over or goes on alone, so only one of the two can happen.
+The caller of `Side` supplies the time and the witness's replies. Whenever `Side.desired` changes, the caller
+writes it to disk and then calls `Side.saved`.
 """
 
 import enum
@@ -24,44 +22,45 @@ from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm, Rules
 
 
 class WitnessRecord(NamedTuple):
-    """`version` counts all changes. `generation` counts the starts of a primary.
-
-    With `in_sync`, the primary has not gone on alone since the other side was last resynchronised.
-    """
+    """The record that the witness stores."""
 
     version: int
+    """Increases with every change of the record."""
     generation: int
+    """Increases whenever a side becomes primary."""
     primary: str
     in_sync: bool
+    """True if the primary has not continued alone since the other side was last resynchronized."""
 
 
 class WitnessRequest(NamedTuple):
-    """What a side sends with each heartbeat. If it `leads`, the request renews its lease.
-
-    `proposal` replaces the record if that is still `expected`. With `force`, the witness does not wait for the
-    primary's lease. `acted` is the last record on which the side has acted. `nonce` repeats that of a reply.
-    """
+    """The request that a side sends to the witness at each heartbeat."""
 
     side: str
     leads: bool
+    """Whether the side is primary. If so, the request renews its lease."""
     acted: WitnessRecord | None
+    """The last record on which the side has acted."""
     nonce: str
+    """The nonce from the witness's last reply."""
     expected: WitnessRecord | None
     proposal: WitnessRecord | None
+    """A new record, which is stored only if the current record equals `expected`."""
     force: bool
+    """Whether to store the proposal without waiting for the primary's lease to expire."""
 
 
 class WitnessReply(NamedTuple):
-    """The record after a request. It is None before the first start, and after the witness lost its disk."""
+    """The witness's reply. `record` is None before the first start, and after the witness has lost its disk."""
 
     record: WitnessRecord | None
     nonce: str
 
 
 class Witness:
-    """The caller must flush `record` before it sends a reply. `nonce` must differ at each start.
+    """The state machine of the witness, which allows a takeover once the primary has been silent for `takeover_s`.
 
-    A side may take over once the primary has been silent for `takeover_s`.
+    The caller must flush `record` before it sends a reply, and must supply a new `nonce` at each start.
     """
 
     def __init__(self, record: WitnessRecord | None, *, nonce: str, takeover_s: float, now_s: float) -> None:
@@ -72,7 +71,7 @@ class Witness:
         self._acted: dict[str, WitnessRecord] = {}
 
     def answer(self, request: WitnessRequest, now_s: float) -> WitnessReply:
-        """Carry out a request, however late it comes."""
+        """Process a request, which may have been delayed for any length of time."""
         if request.nonce == self._nonce:
             if self.record is None:
                 self._restore(request)
@@ -96,42 +95,42 @@ class Witness:
 
 
 MARK_S = 1.0
-"""The time between two marks of a primary."""
+"""The minimum interval at which a primary increments its mark."""
 
 _MARKS_PER_GENERATION = 1 << 32
-"""A forced side skips to its generation times this, which is beyond any mark of its peer."""
+"""A forced side sets its mark to its generation times this number, which exceeds any mark of its peer."""
 
 
 class CopyState(enum.StrEnum):
-    """What the files of a side are worth."""
+    """The condition of a side's copy of the files."""
 
     WHOLE = "whole"
-    """They have every flush that this side has confirmed."""
+    """The copy contains every flush that this side has confirmed."""
     STALE = "stale"
-    """A power cut may have taken what this side confirmed from memory."""
+    """A power cut may have destroyed changes that this side confirmed from memory."""
     OLD = "older than its peer's"
-    """They were put back to a snapshot, or the peer was forced."""
+    """The copy was restored from a snapshot, or the peer was forced to become primary."""
     BLANK = "blank"
-    """They have never been a copy."""
+    """This side has never had a complete copy."""
     INCONSISTENT = "inconsistent"
-    """Repairs have begun, or a flush has failed. No application may ever run on them."""
+    """Repairs are in progress, or a flush has failed. The application must not run on this copy."""
 
 
-class Saved(NamedTuple):
-    """A side's state on its disk. A `volatile` side confirms from memory, so a power cut makes it stale."""
+class SavedState(NamedTuple):
+    """The state that a side saves. A `volatile` side confirms from memory, so a power cut makes it stale."""
 
     copy: CopyState = CopyState.BLANK
     acted: WitnessRecord | None = None
     volatile: bool = False
     mark: int = 0
 
-    def after_power_cut(self) -> "Saved":
+    def after_power_cut(self) -> "SavedState":
         """Return what this state means once the page cache is lost."""
         return self._replace(copy=CopyState.STALE) if self.volatile and self.copy is CopyState.WHOLE else self
 
 
 class State(enum.StrEnum):
-    """What a side does."""
+    """The current role of a side, as shown by the `status` command."""
 
     PRIMARY = "primary"
     ALONE = "alone"
@@ -142,43 +141,45 @@ class State(enum.StrEnum):
 
 @dataclass(eq=False)
 class Stream:
-    """One connection from a primary. It is `marked` once this side has flushed all repairs."""
+    """A replication connection from a primary. `marked` is true once this side has flushed all repairs."""
 
     generation: int
     marked: bool = False
 
 
 class Side:
-    """One of the two sides, from the start of its process. It has a `term` or a `stream`, or it waits."""
+    """The state machine of one side. It is primary (it has a `term`), secondary (it has a `stream`) or waiting."""
 
-    def __init__(self, name: str, rules: Rules, saved: Saved, now_s: float) -> None:
+    def __init__(self, name: str, rules: Rules, saved: SavedState, now_s: float) -> None:
         self.name = name
-        self.wanted = saved
-        self.durable: Saved | None = None  # the state may have come from the page cache
+        self.desired = saved
+        self.durable: SavedState | None = None  # the state may have come from the page cache
         self.stream: Stream | None = None
         self.attempts = 0
         """The number of streams that this side has accepted since the last marker."""
         self.saved_mark = 0
-        """The mark that this side may send."""
+        """The last mark that is on disk, and that this side may therefore send."""
         self.forced = self._may_erase = False
         self._mark_due_s = now_s
         self._rules = rules
         self._term: PrimaryTerm | None = None
         self._reply = WitnessReply(None, "")
-        self._promised_s = now_s + rules.takeover_s  # an earlier process may just have renewed a lease
+        self._peer_lease_until_s = (
+            now_s + rules.takeover_s
+        )  # an earlier process may just have renewed a lease
         self._alone: WitnessRecord | None = None
-        """The record that lets this primary go on alone, until it is saved."""
+        """The record that allows this primary to continue alone. It takes effect once it is saved."""
 
     def term(self, now_s: float) -> PrimaryTerm | None:
-        """Return the current term, if this side leads."""
-        return self._term if self._term and self._term.lasts(now_s) else None
+        """Return the current term, or None if this side is not the primary."""
+        return self._term if self._term and self._term.is_active(now_s) else None
 
     def request(self, now_s: float) -> WitnessRequest:
-        """Return the next request for the witness. Only the reply to the latest request may reach `hear`."""
+        """Return the next request for the witness. Only the latest request's reply may go to `handle_reply`."""
         known, term = self._reply.record, self.term(now_s)
         proposal = None
         if term is None and self._may_lead(known, now_s):
-            last = known or self.wanted.acted or WitnessRecord(0, 0, self.name, False)
+            last = known or self.desired.acted or WitnessRecord(0, 0, self.name, False)
             in_sync = last.in_sync and not self.forced
             proposal = WitnessRecord(last.version + 1, last.generation + 1, self.name, in_sync)
         elif term and known and self._alone is None:
@@ -186,11 +187,13 @@ class Side:
                 proposal = known._replace(version=known.version + 1, in_sync=False)
             elif term.in_sync and not known.in_sync:
                 proposal = known._replace(version=known.version + 1, in_sync=True)
-        acted, nonce = self.wanted.acted, self._reply.nonce
+        acted, nonce = self.desired.acted, self._reply.nonce
         return WitnessRequest(self.name, term is not None, acted, nonce, known, proposal, self.forced)
 
-    def hear(self, request: WitnessRequest, reply: WitnessReply, *, asked_s: float, now_s: float) -> None:
-        """Take the witness's reply to a request that was sent at `asked_s`."""
+    def handle_reply(
+        self, request: WitnessRequest, reply: WitnessReply, *, asked_s: float, now_s: float
+    ) -> None:
+        """Process the witness's reply to a request that was sent at `asked_s`."""
         self._reply = reply
         if (record := reply.record) is None:
             return
@@ -203,42 +206,46 @@ class Side:
                 return
             term.renew(asked_s, now_s)
             if granted:
-                self.wanted = self.wanted._replace(acted=record)
+                self.desired = self.desired._replace(acted=record)
                 self._alone = None if record.in_sync else record
         elif granted and not request.leads and self._may_lead(request.expected, now_s):
             self._term = PrimaryTerm(self._rules, record.generation, asked_s=asked_s)
-            mark = max(self.wanted.mark, record.generation * _MARKS_PER_GENERATION if self.forced else 0)
-            self.wanted, self.forced, self._alone = self.wanted._replace(acted=record, mark=mark), False, None
+            mark = max(self.desired.mark, record.generation * _MARKS_PER_GENERATION if self.forced else 0)
+            self.desired, self.forced, self._alone = (
+                self.desired._replace(acted=record, mark=mark),
+                False,
+                None,
+            )
         elif self.refusal():  # the side did not know of the record when it was forced
             self.forced = False
 
     def force(self, now_s: float, *, erase_peer: bool = False) -> None:
-        """Lead on an operator's word, even with a copy that is not whole, unless there is a `refusal`."""
+        """Become primary at an operator's request, even with a stale copy, unless `refusal` gives a reason."""
         self._may_erase = erase_peer
         if not self.refusal():
             self.forced, self.stream = self.term(now_s) is None, None
 
     def refusal(self) -> str | None:
-        """Return why the last `force` can't make this side the primary, or None."""
-        if self.wanted.copy is CopyState.BLANK and self._reply.record and not self._may_erase:
+        """Return why the last `force` cannot make this side the primary, or None."""
+        if self.desired.copy is CopyState.BLANK and self._reply.record and not self._may_erase:
             return "its copy is blank, but the mirror has run before. To erase the peer's files, add --erase-peer"
-        return f"its copy is {self.wanted.copy}" if self.wanted.copy is CopyState.INCONSISTENT else None
+        return f"its copy is {self.desired.copy}" if self.desired.copy is CopyState.INCONSISTENT else None
 
     def is_ahead_of(self, mark: int) -> bool:
         """Return whether a peer with this mark has an old copy. This side must not follow it."""
-        return self.wanted.mark > mark + 1
+        return self.desired.mark > mark + 1
 
-    def hear_mark(self, mark: int, now_s: float) -> None:
-        """Count on from the peer's mark. If that shows this side's copy to be old, the side stops leading."""
-        if mark > self.wanted.mark + 1:
-            if self.wanted.copy is CopyState.WHOLE:
-                self.wanted = self.wanted._replace(copy=CopyState.OLD)
+    def receive_mark(self, mark: int, now_s: float) -> None:
+        """Advance the mark past the peer's. If the peer's mark shows that this copy is old, step down."""
+        if mark > self.desired.mark + 1:
+            if self.desired.copy is CopyState.WHOLE:
+                self.desired = self.desired._replace(copy=CopyState.OLD)
             if self._term:
                 self._term.end()
-        if mark >= self.wanted.mark and (now_s >= self._mark_due_s or not self.term(now_s)):
-            self.wanted, self._mark_due_s = self.wanted._replace(mark=mark + 1), now_s + MARK_S
+        if mark >= self.desired.mark and (now_s >= self._mark_due_s or not self.term(now_s)):
+            self.desired, self._mark_due_s = self.desired._replace(mark=mark + 1), now_s + MARK_S
 
-    def saved(self, state: Saved) -> None:
+    def saved(self, state: SavedState) -> None:
         """Note that a state is on the disk."""
         self.durable, self.saved_mark = state, state.mark
         if self._term and self._alone and state.acted == self._alone:
@@ -247,47 +254,51 @@ class Side:
 
     def flushed_for(self, term: PrimaryTerm, now_s: float) -> None:
         """Note that a new primary has flushed all its files. It may serve once that is saved."""
-        if term.lasts(now_s):
-            self.wanted = self.wanted._replace(copy=CopyState.WHOLE, volatile=False)
+        if term.is_active(now_s):
+            self.desired = self.desired._replace(copy=CopyState.WHOLE, volatile=False)
 
     def flush_failed(self) -> None:
-        """Give up every role. The page cache may now show what the disk lacks."""
-        self.wanted, self.stream, self.forced = self.wanted._replace(copy=CopyState.INCONSISTENT), None, False
+        """Abandon the current role, because the page cache may now contain data that is not on disk."""
+        self.desired, self.stream, self.forced = (
+            self.desired._replace(copy=CopyState.INCONSISTENT),
+            None,
+            False,
+        )
         if self._term:
             self._term.end()
 
     def accept(self, record: WitnessRecord, now_s: float) -> Stream | None:
-        """Begin to follow the primary of a record, unless this side knows better."""
-        known = self._reply.record or self.wanted.acted
+        """Start following the primary in `record`. Return None if this side is primary or knows a later one."""
+        known = self._reply.record or self.desired.acted
         if self.term(now_s) or self.forced or (known and record.generation < known.generation):
             return None
-        self.wanted, self.stream = self.wanted._replace(acted=record), Stream(record.generation)
+        self.desired, self.stream = self.desired._replace(acted=record), Stream(record.generation)
         self.attempts += 1
         return self.stream
 
-    def promise(self, generation: int, now_s: float) -> bool:
-        """Renew the lease of a primary if this side follows it. Return whether it does."""
+    def renew_peer_lease(self, generation: int, now_s: float) -> bool:
+        """Renew a primary's lease if this side follows that primary. Return whether the lease was renewed."""
         if self.stream is None or self.stream.generation != generation:
             return False
-        self._promised_s = now_s + self._rules.takeover_s
+        self._peer_lease_until_s = now_s + self._rules.takeover_s
         return True
 
     def begin_repairs(self) -> None:
-        """Give up the copy. No file may change until that is saved."""
-        self.wanted = self.wanted._replace(copy=CopyState.INCONSISTENT)
+        """Mark the copy as inconsistent. No file may be changed until this state is saved."""
+        self.desired = self.desired._replace(copy=CopyState.INCONSISTENT)
 
     def end_repairs(self) -> None:
-        """Note that all files are flushed, up to the marker. It may be confirmed once that is saved."""
+        """Note that all files are flushed up to the marker, which may be confirmed once this state is saved."""
         assert self.stream is not None, "the marker came in a stream"
         self.stream.marked, self.attempts = True, 0
-        self.wanted = self.wanted._replace(
+        self.desired = self.desired._replace(
             copy=CopyState.WHOLE, volatile=self._rules.mode is MirrorMode.SEMI_SYNC_MEMORY
         )
 
-    def flaw(self, record: WitnessRecord | None) -> str | None:
+    def takeover_obstacle(self, record: WitnessRecord | None) -> str | None:
         """Return why this side may lack an acknowledged flush, according to a record, or None."""
-        if self.wanted.copy is not CopyState.WHOLE:
-            return f"its copy is {self.wanted.copy}"
+        if self.desired.copy is not CopyState.WHOLE:
+            return f"its copy is {self.desired.copy}"
         if record is None:
             return "it has no record from the witness"
         if record.primary != self.name and not record.in_sync:
@@ -295,19 +306,19 @@ class Side:
         return None
 
     def state(self, now_s: float) -> tuple[State, str | None]:
-        """Return what this side does, and why it could not take over."""
-        flaw = self.flaw(self._reply.record)
+        """Return the role of this side, and the reason why it could not take over, if there is one."""
+        takeover_obstacle = self.takeover_obstacle(self._reply.record)
         if term := self.term(now_s):
-            return State.ALONE if term.alone else State.PRIMARY, flaw
+            return State.ALONE if term.alone else State.PRIMARY, takeover_obstacle
         if self.stream:
-            return State.SECONDARY if self.stream.marked else State.RESYNCHRONISING, flaw
-        return State.WAITING, flaw
+            return State.SECONDARY if self.stream.marked else State.RESYNCHRONISING, takeover_obstacle
+        return State.WAITING, takeover_obstacle
 
     def _may_lead(self, record: WitnessRecord | None, now_s: float) -> bool:
         if self.forced:
             return True
-        if record is None or self.stream or self.flaw(record):
+        if record is None or self.stream or self.takeover_obstacle(record):
             return False
-        acted = self.wanted.acted
+        acted = self.desired.acted
         led_last = acted is not None and (acted.generation, acted.primary) == (record.generation, self.name)
-        return (led_last and record.primary == self.name) or now_s >= self._promised_s
+        return (led_last and record.primary == self.name) or now_s >= self._peer_lease_until_s

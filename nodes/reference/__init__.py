@@ -1,10 +1,11 @@
-"""The reference store: a small primary/replica key-value store with a replicated log, written to be read.
+"""The reference store: a small primary/replica key-value store with a replicated log.
 
-The store needs only the standard library and knows nothing of any test harness. Read it in this order:
+Acked uses the store as an example of a correct system, and tests itself by planting bugs in the store (see
+`bugs`). The store needs only the standard library and does not depend on the harness. Read it in this order:
 
-- `rules`: the copies that an acknowledgement needs and the logs that an election needs, for each mode.
-- `node`: one member as a state machine. It drives the roles in `primary`, `replica` and `election`, which share
-  the data in `core`.
-- `storage`, `wal`, `meta`, `snapshot`: the files, and how they survive a crash.
-- `server` and `client`: the sockets.
+- `rules`: how many copies an acknowledgment requires, and which votes an election requires, in each mode.
+- `node`: one cluster member as a state machine. Its roles are in `primary`, `replica` and `election`, and the
+  state that the roles share is in `core`.
+- `storage` and `wal`: the files on disk, and crash recovery.
+- `server` and `client`: networking.
 """

@@ -42,13 +42,13 @@ def _run(coroutine: Coroutine[Any, Any, Exit]) -> Exit:
 
 
 def _report(lines: bytes) -> None:
-    """Write events to standard output, unbuffered: each must be out before the action that it announces."""
+    """Write events to standard output, unbuffered, so that each is visible before the action it describes."""
     while lines:
         lines = lines[os.write(1, lines) :]
 
 
 def _event_logger(name: str) -> Callable[[bytes], None]:
-    """Return a function that prints the notable events to standard error, for people."""
+    """Return a function that logs events as text to standard error, except the frequent `stored` and `applied`."""
 
     def log_events(lines: bytes) -> None:
         for line in lines.splitlines():

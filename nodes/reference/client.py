@@ -1,4 +1,4 @@
-"""An asyncio client of the store. It finds the primary by itself.
+"""An asyncio client for the reference store, which finds the primary automatically.
 
 An operation that does not succeed raises either `RefusedError` or `UnknownError`.
 """
@@ -14,7 +14,7 @@ Address = tuple[str, int]
 
 SHORTEST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.16
-"""The pause between two rounds over all nodes doubles from the shortest to the longest."""
+"""After each unsuccessful round of requests, the client's pause doubles, up to this limit."""
 
 
 class RefusedError(Exception):
@@ -26,7 +26,7 @@ class UnknownError(Exception):
 
 
 class NodeConnection(asyncio.Protocol):
-    """One connection to one node; requests may overlap."""
+    """A connection to one node. Several requests can be in progress at once."""
 
     def __init__(self) -> None:
         self._splitter = FrameSplitter()
@@ -36,7 +36,7 @@ class NodeConnection(asyncio.Protocol):
 
     @classmethod
     async def open(cls, address: Address, *, timeout_s: float) -> "NodeConnection":
-        """Connect; raises OSError or TimeoutError."""
+        """Connect to a node. Raises OSError or TimeoutError."""
         async with asyncio.timeout(timeout_s):
             _, connection = await asyncio.get_running_loop().create_connection(cls, *address)
         return connection
@@ -63,10 +63,10 @@ class NodeConnection(asyncio.Protocol):
                 future.set_result(header)
 
     async def ask(self, body: dict[str, Any], *, deadline: float) -> dict[str, Any]:
-        """Send a request and wait for its answer until `deadline`, in the loop's time.
+        """Send a request and wait for the answer until `deadline`, which is a time of the event loop's clock.
 
         Raises TimeoutError at the deadline, and UnknownError if the connection is lost. Raises TypeError or
-        ValueError, before anything is sent, if JSON can't represent the request.
+        ValueError, before anything is sent, if JSON cannot represent the request.
         """
         if self.lost:
             raise UnknownError("the connection is lost")
@@ -90,11 +90,11 @@ class NodeConnection(asyncio.Protocol):
 
 
 class StoreClient:
-    """A client of a whole cluster, or of the node `only`.
+    """A client that talks to the whole cluster, or to a single node if `only` names one.
 
     `session` is a name that no other client uses. With a session, the client retries writes of unknown outcome
-    until the timeout, and the store applies each write once. A session's writes must not overlap. `first` chooses
-    the node to ask first, which spreads many clients over the cluster.
+    until the timeout, and the store applies each write only once. A session's writes must not overlap. `first` is
+    the position of the node to contact first. Different values spread many clients over the cluster.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class StoreClient:
         return await self.ask({"op": "get", "key": key, "replica": replica, "max_lag_ms": max_lag_ms})
 
     async def peek(self, keys: list[str]) -> dict[str, Any]:
-        """Read the node's own values, whatever its role."""
+        """Read values from the node's local state, regardless of its role."""
         return await self.ask({"op": "peek", "keys": keys})
 
     async def status(self) -> dict[str, Any]:
@@ -139,7 +139,7 @@ class StoreClient:
         return await self.ask({"op": "status"})
 
     async def write(self, body: dict[str, Any]) -> dict[str, Any]:
-        """Run a command of `nodes.reference.state`."""
+        """Execute a write command. The commands are defined in `nodes.reference.state`."""
         if self._name is None:
             return await self.ask(body)
         body = {**body, "session": f"{self._name}.{self._generation}", "seq": self._seq + 1}
@@ -167,7 +167,7 @@ class StoreClient:
                 try:
                     answer = await self._ask_node(name, body, deadline)
                 except (OSError, TimeoutError) as error:
-                    why = f"{name}: {str(error) or 'no connection in time'}"
+                    why = f"{name}: {str(error) or 'the connection attempt timed out'}"
                     continue
                 except UnknownError as error:
                     if not retry:
@@ -192,7 +192,7 @@ class StoreClient:
         raise unknown or RefusedError(why)
 
     def _redirect(self, name: str, answer: dict[str, Any]) -> bool:
-        """Ask the primary that a refusal names next. Return False if no other node would help."""
+        """Make the primary named in a refusal the next node to contact. Return False if retrying is pointless."""
         error = str(answer.get("error"))
         if self._only or not error.startswith(("not the primary", "not ready", "the disk is full")):
             return False

@@ -1,4 +1,4 @@
-"""`acked system client`: a command-line client of the store."""
+"""Implements `acked system client`, a command-line client for the reference store."""
 
 import argparse
 import asyncio
@@ -16,8 +16,8 @@ from nodes.reference.settings import StrictParser, nodes
 NODES_VARIABLE = "ACKED_NODES"
 REFUSED = 1
 UNKNOWN = 2
-_FOR_THE_CLIENT = ("nodes", "node", "on", "timeout", "command")
-"""All other options are fields of the request."""
+_CLIENT_OPTIONS = ("nodes", "node", "on", "timeout", "command")
+"""The options that configure the client. All other options become fields of the request."""
 
 
 def main(argv: Sequence[str] | None = None, *, program: str = "acked system client") -> int:
@@ -31,7 +31,7 @@ def main(argv: Sequence[str] | None = None, *, program: str = "acked system clie
         parser.error(f"no nodes given: use --nodes or set {NODES_VARIABLE}")
     only = getattr(options, "on", None) or options.node
     if only is not None and only not in options.nodes:
-        parser.error(f"no node is called {only!r}; the nodes are {', '.join(options.nodes)}")
+        parser.error(f"unknown node {only!r}; the nodes are {', '.join(options.nodes)}")
     try:
         answer = asyncio.run(_ask(options, only))
     except RefusedError as error:
@@ -67,7 +67,7 @@ async def _advice(options: argparse.Namespace) -> str:
     if not answered or any(status["epoch"] or status["role"] == "primary" for status in answered):
         return ""
     command = f"acked system client bootstrap {min(options.nodes)}"
-    return f"; the cluster is not bootstrapped yet: `{command}` does that, once"
+    return f"; the cluster is not bootstrapped yet: run `{command}` once"
 
 
 async def _status(options: argparse.Namespace, name: str) -> dict[str, Any] | None:
@@ -81,7 +81,7 @@ async def _status(options: argparse.Namespace, name: str) -> dict[str, Any] | No
 
 
 def _request(options: argparse.Namespace) -> dict[str, Any]:
-    request = {name: value for name, value in vars(options).items() if name not in _FOR_THE_CLIENT}
+    request = {name: value for name, value in vars(options).items() if name not in _CLIENT_OPTIONS}
     request["op"] = options.command
     if options.command == "peek":
         request["keys"] = [request.pop("key")]
@@ -89,7 +89,7 @@ def _request(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def _json(text: str) -> Any:
-    """Parse JSON. Text that is not JSON is a string."""
+    """Parse `text` as JSON, or return it unchanged if it is not valid JSON."""
     try:
         return json.loads(text)
     except ValueError:
@@ -98,7 +98,10 @@ def _json(text: str) -> Any:
 
 def _parser(program: str) -> argparse.ArgumentParser:
     parser = StrictParser(
-        prog=program, description="Talk to a running reference store. A value that is not JSON is a string."
+        prog=program,
+        description=(
+            "Send a request to a running reference store. Values that are not JSON are treated as strings."
+        ),
     )
     default = os.environ.get(NODES_VARIABLE)
     parser.add_argument(
@@ -106,9 +109,9 @@ def _parser(program: str) -> argparse.ArgumentParser:
         type=nodes,
         default=default,
         metavar="N1=HOST:PORT,…",
-        help=f"where the nodes are; default: the variable {NODES_VARIABLE}",
+        help=f"the addresses of the nodes; default: the environment variable {NODES_VARIABLE}",
     )
-    parser.add_argument("--node", metavar="NAME", help="ask this node only")
+    parser.add_argument("--node", metavar="NAME", help="contact only this node")
     parser.add_argument("--timeout", type=float, default=5.0, metavar="S", help="give up after S seconds")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
@@ -121,17 +124,17 @@ def _parser(program: str) -> argparse.ArgumentParser:
 
     get = command("get", "read a key", "key")
     get.add_argument("--replica", action="store_true", help="allow a replica to answer")
-    get.add_argument("--max-lag-ms", type=float, help="the most that the replica may lag")
+    get.add_argument("--max-lag-ms", type=float, help="the maximum replication lag to accept")
     command("put", "set a key", "key", "value")
-    command("cas", "set a key if it has a certain value", "key", "old", "new")
+    command("cas", "set a key if it has the expected value", "key", "old", "new")
     command("add", "add to a set", "key", "element")
     command("append", "append to a list", "key", "element")
     command("increment", "add to a number", "key", "by")
-    command("txn", 'several operations, all or none: \'[["put", "a", 1], ["get", "a"]]\'', "ops")
-    command("peek", "read one node's value, however stale (use --node)", "key")
+    command("txn", 'run several operations atomically: \'[["put", "a", 1], ["get", "a"]]\'', "ops")
+    command("peek", "read one node's local value, which may be stale (use --node)", "key")
     command("status", "show a node's role and progress", "on")
     command("bootstrap", "create the cluster, with this node as its first primary", "on")
-    command("switchover", "let the primary hand over to this node, without losing a write", "to")
+    command("switchover", "transfer the primary role to this node without losing a write", "to")
     promote = command("promote", "make this node the primary", "on")
-    promote.add_argument("--force", action="store_true", help="even if that loses acknowledged writes")
+    promote.add_argument("--force", action="store_true", help="promote even if acknowledged writes are lost")
     return parser

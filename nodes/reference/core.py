@@ -1,10 +1,8 @@
-"""The data that all roles of a node share: its log, its key-value state, its promises and its pending effects.
+"""The state that all roles of a reference store node share, and the interface that each role implements.
 
-Log compaction: when a node takes a snapshot, and how much of its log it keeps afterwards.
-
-The interface of a role, and the changes of role that a role can ask for.
-
-A role never replaces itself. It returns a `RoleChange`, and the node carries the change out.
+`NodeCore` contains the log, the key-value state, the durable metadata and the pending effects. `Snapshots` decides
+when to take a snapshot and compact the log. A `NodeRole` (primary, replica or candidate) never replaces itself:
+it returns a `RoleChange`, which the node then applies.
 """
 
 import random
@@ -23,30 +21,29 @@ from nodes.reference.state import CommandResult, KeyValueState
 
 
 @dataclass(slots=True, kw_only=True)
-class Recovered:
-    """What a node reads from its disk at start-up.
-
-    `vouches` is true if the machine has kept its power since the log last vouched (see `rules`).
-    """
+class RecoveredState:
+    """The state that a node reads from its disk at startup."""
 
     meta: fx.Meta
     log: Log = field(default_factory=Log)
     state: KeyValueState = field(default_factory=KeyValueState)
     snapshot: int = 0
+    """The index of the last entry in the snapshot, or 0."""
     vouches: bool = False
+    """Whether the log is known to contain every entry that this node has acknowledged (see `rules`)."""
 
 
 class NodeCore:
-    """The part of a node that outlives every change of role.
+    """The state of a node that is kept when its role changes.
 
     Four indexes track the progress of the log. Entries up to `written` are in the page cache, entries up to
-    `flushed` are on disk, entries up to `commit` have their copies, and entries up to `applied` are readable.
+    `flushed` are on disk, entries up to `commit` have enough copies, and entries up to `applied` are readable.
     """
 
     def __init__(
         self,
         settings: NodeSettings,
-        found: Recovered,
+        found: RecoveredState,
         now: int,
         rng: random.Random,
         wall_ns: Callable[[], int],
@@ -61,16 +58,16 @@ class NodeCore:
         self.highest_epoch = found.meta.current_epoch
         self.heard_ns = now
         self.heard_of: str | None = None
-        """The primary that this node last heard, or the candidate that it last voted for, at `heard_ns`."""
+        """The primary that this node last heard from, or the candidate that it last voted for, at `heard_ns`."""
         self.led_ns = now
-        """When this node last knew of a primary; at first, when its process started."""
+        """When this node last knew of a primary. The initial value is the start time of the process."""
         self.log = found.log
         self.written = self.flushed = found.log.last
         self.applied = self.commit = found.snapshot
         self.state = found.state
         self.snapshots = Snapshots(settings, self.out, found.snapshot)
         self.generation = 0
-        """Increases whenever entries are replaced, so that a flush of the old ones counts for nothing."""
+        """Increases whenever entries are replaced, so that a running flush of the old entries is ignored."""
         self.flushing = self.reloading = self.disk_full = self.stopping = False
         self.delayed: deque[tuple[int, int]] = deque()
         """The commit indexes that a replica has learned and may not apply yet, as (due time, index)."""
@@ -79,16 +76,16 @@ class NodeCore:
         if found.meta.record is None:  # a blank node has never acknowledged anything
             self.vouch()
 
-    # Promises
+    # Durable metadata
 
     @property
     def record(self) -> Record | None:
-        """The protection record that this node holds."""
+        """The protection record that this node has stored (see `rules.Record`)."""
         return self.meta.record
 
     @property
     def may_vote(self) -> bool:
-        """Whether the record lists this node with its current disk."""
+        """Whether the protection record lists this node with the identity of its current disk."""
         return self.record is not None and self.record.members.get(self.name) == self.meta.identity
 
     def save(self, **changes: Any) -> None:
@@ -102,7 +99,7 @@ class NodeCore:
         self.highest_epoch = max(self.highest_epoch, epoch)
 
     def vouch(self) -> None:
-        """Note that the log holds everything that this node ever acknowledged."""
+        """Note that the log contains every entry that this node has ever acknowledged."""
         if not self.vouches:
             self.vouches = True
             self.out.append(fx.Vouch())
@@ -119,7 +116,7 @@ class NodeCore:
         self.out.append(fx.SendReply(request, body, until_ns))
 
     def report(self, event: str, now: int, **details: Any) -> None:
-        """Report an event to the node's observer."""
+        """Emit a node event, which a harness or a log can record."""
         self.out.append(fx.Report({"event": event, "at": now, **details}))
 
     def report_stored(self, first: int, last: int, medium: str, now: int) -> None:
@@ -135,7 +132,7 @@ class NodeCore:
             )
 
     def report_applied(self, now: int) -> None:
-        """Report `applied` if it is configured to lag. Otherwise it equals the commit index."""
+        """Report the applied index, but only if an apply delay makes it differ from the commit index."""
         if self.settings.apply_delay_ns:
             self.report("applied", now, offset=self.applied)
 
@@ -148,7 +145,7 @@ class NodeCore:
             self.written = self.log.last
 
     def flush(self) -> None:
-        """Start a flush unless one is running. The next flush covers all that is written meanwhile."""
+        """Start a flush unless one is running. Entries written during a flush are covered by the next flush."""
         if not self.flushing and self.flushed < self.written:
             self.flushing = True
             self.out.append(fx.FlushLog(self.written, self.generation))
@@ -169,7 +166,7 @@ class NodeCore:
     def apply(self, upto: int, now: int) -> dict[int, CommandResult]:
         """Apply the log to the state up to `upto`, and return the results by index.
 
-        Every entry takes this path in every role, so a primary applies the same bytes as its replicas.
+        All roles apply entries through this method, so a primary applies the same bytes as its replicas.
         """
         results: dict[int, CommandResult] = {}
         if upto > self.applied and not self.reloading:
@@ -182,8 +179,8 @@ class NodeCore:
         return results
 
     def truncate(self, after: int, now: int) -> None:
-        """Remove a suffix that the primary's log lacks. The removed entries are reported and kept aside."""
-        assert after >= self.snapshots.floor, "entries in a snapshot can't be truncated"
+        """Remove the entries after index `after`, which the primary lacks. They are reported and saved."""
+        assert after >= self.snapshots.floor, "entries in a snapshot cannot be truncated"
         self.report_truncated(after, now)
         self.out.append(fx.TruncateLog(after, tuple(self.log.truncate(after))))
         self.generation += 1
@@ -200,7 +197,7 @@ class NodeCore:
         """
         self.report_truncated(min(common, index + len(frames)), now, by_snapshot=True)
         self.reloading = True
-        self.generation += 1  # a running flush says nothing about the new log
+        self.generation += 1  # a running flush does not cover the new log
         self.out.append(fx.InstallSnapshot(index, tuple(frames)))
 
     def _roll_back(self) -> None:
@@ -214,11 +211,11 @@ class NodeCore:
 
 
 RETRY_NS = 1_000_000_000
-"""The pause after a snapshot could not be written."""
+"""How long to wait before retrying a snapshot that could not be written."""
 
 
 class Snapshots:
-    """A node's current snapshot and the one in progress. Effects go to `out`.
+    """Tracks a node's current snapshot and the snapshot being written. Effects are appended to `out`.
 
     `current` is the last index in the current snapshot. Setting `wanted` starts a snapshot even though the log is
     short. `busy` is true while rows remain to be written.
@@ -236,7 +233,7 @@ class Snapshots:
 
     @property
     def floor(self) -> int:
-        """The lowest index to which the log may be truncated: a snapshot in progress can't be undone."""
+        """The lowest index to which the log may be truncated. A snapshot in progress counts as already taken."""
         return max(self.current, self._in_progress or 0)
 
     def is_due(self, log: Log, applied: int, now: int) -> bool:
@@ -276,17 +273,17 @@ class Snapshots:
             self._out.append(fx.Compact(upto))
 
     def failed(self, now: int) -> None:
-        """Schedule another attempt, for instance after the disk was full. The log stays unchanged."""
+        """Schedule a retry of a snapshot that failed, for example on a full disk. The log is not compacted."""
         self._in_progress, self._retry_ns = None, now + RETRY_NS
 
     def replaced(self, index: int) -> None:
-        """Make a snapshot from the primary the current one, and drop the snapshot in progress."""
+        """Make a snapshot received from the primary current, and discard any snapshot in progress."""
         self.current, self.busy, self._in_progress = index, False, None
 
 
 @dataclass(frozen=True, slots=True)
 class BecomeReplica:
-    """Follow `primary`, or wait for one. A primary or candidate that gives up says why in `reason`."""
+    """Follow `primary`, or wait for a primary if it is None. `reason` explains why the previous role ended."""
 
     primary: str | None = None
     reason: str = ""
@@ -318,13 +315,13 @@ RoleChange = BecomeReplica | BecomeCandidate | BecomePrimary
 
 
 class NodeRole:
-    """The events that a primary, a replica and a candidate each handle in their own way, or ignore."""
+    """The base class of roles. Each role overrides the handlers of the events that concern it."""
 
     def end_batch(self, now: int) -> None:
-        """Write, flush, send and acknowledge whatever the last batch of events made possible."""
+        """Perform the writes, flushes, sends and acknowledgments that the last batch of events made possible."""
 
     def tick(self, now: int) -> RoleChange | None:
-        """Do the work that is due."""
+        """Handle expired timers."""
 
     def wake_at(self) -> int:
         """Return when the next `tick` is due."""

@@ -1,4 +1,4 @@
-"""Carries out a node's effects on its disk, and passes their completions back to the node.
+"""Performs the disk operations that a node requests (see `effects`), and notifies the node when they complete.
 
 Flushes, snapshots and new segments are slow, so the host runs them in the background.
 """
@@ -21,10 +21,10 @@ def _ignore(*_: object) -> None:
 
 
 class DiskEffects:
-    """The disk of one running node.
+    """Performs the disk operations of one running node.
 
-    `dispatch(handler, *args)` must call the handler unless the node has stopped, and then drain the node. An
-    exception from the handler must stop the node.
+    `dispatch(handler, *args)` must call the handler unless the node has stopped, and then schedule `Node.drain`.
+    An exception from the handler must stop the node.
     """
 
     def __init__(self, node: Node, storage: Storage, host: StoreHost, dispatch: Callable[..., None]) -> None:
@@ -58,40 +58,44 @@ class DiskEffects:
             case fx.Compact(upto):
                 storage.wal.compact(upto)
             case fx.SnapshotBegin(index, history):
-                self._work(lambda: storage.begin_snapshot(index, history), failed=self._log_snapshot_error)
+                self._run_in_background(
+                    lambda: storage.begin_snapshot(index, history), failed=self._log_snapshot_error
+                )
             case fx.SnapshotRows(rows):
-                self._work(lambda: storage.snapshot_rows(rows), failed=self._log_snapshot_error)
-                self._dispatch(_ignore)  # the next drain yields the next rows
+                self._run_in_background(lambda: storage.snapshot_rows(rows), failed=self._log_snapshot_error)
+                self._dispatch(_ignore)  # schedules a drain, which produces the next rows
             case fx.SnapshotEnd():
                 index = self._core.snapshots.floor
-                self._work(
+                self._run_in_background(
                     storage.finish_snapshot, lambda _: node.snapshot_saved(index), failed=self._save_failed
                 )
             case fx.ReadPart() if effect.index == self._core.snapshots.current:
-                self._work(
+                self._run_in_background(
                     lambda: storage.read_part(effect.offset),
                     lambda part: node.part_read(effect, *part),
                     failed=lambda error: self._log(f"the snapshot could not be read: {error}"),
                 )
             case fx.WritePart(offset, data):
-                self._work(lambda: storage.write_part(offset, data), failed=self._log_snapshot_error)
+                self._run_in_background(
+                    lambda: storage.write_part(offset, data), failed=self._log_snapshot_error
+                )
             case fx.InstallSnapshot(index, frames):
-                self._work(
+                self._run_in_background(
                     lambda: storage.install(index, frames),
                     lambda loaded: node.installed(loaded[0], index, loaded[1], frames, host.now_ns()),
                     failed=self._install_failed,
                 )
             case fx.Reload():
-                self._work(storage.load_snapshot, node.reloaded, failed=self._reload_failed)
+                self._run_in_background(storage.load_snapshot, node.reloaded, failed=self._reload_failed)
 
     def prepare_spare(self) -> None:
         """Allocate the log's next segment ahead of time. This is also how the node notices a full disk."""
         spare = self._storage.wal.spare
         if not self._preparing_spare and not spare.ready:
             self._preparing_spare = True
-            self._work(spare.prepare, self._spare_ready, failed=self._spare_failed)
+            self._run_in_background(spare.prepare, self._spare_ready, failed=self._spare_failed)
 
-    def _work(
+    def _run_in_background(
         self,
         job: Callable[[], Any],
         done: Callable[[Any], None] = _ignore,
@@ -117,17 +121,17 @@ class DiskEffects:
             try:
                 self._storage.wal.synced(flush.upto)
             except OSError as problem:
-                raise FatalError(f"the log's hint could not be written: {problem}") from problem
+                raise FatalError(f"the log's flush hint could not be written: {problem}") from problem
         self._node.flushed_to(flush.upto, flush.generation, self._host.now_ns())
 
     def _flush_failed(self, error: BaseException) -> FatalError:
-        """Stop vouching for the log, because the kernel may drop the pages that it failed to write."""
+        """Mark the log as possibly incomplete, because the kernel may drop the pages that it failed to write."""
         self._host.markers.discard(self._core.meta.identity)
         return FatalError(f"flushing the log failed: {error}")
 
     def _save_failed(self, error: Exception) -> None:
         self._log(f"a snapshot could not be saved: {error}")
-        self._work(self._storage.abandon_snapshot, failed=self._log_snapshot_error)
+        self._run_in_background(self._storage.abandon_snapshot, failed=self._log_snapshot_error)
         self._node.snapshot_failed(self._host.now_ns())
 
     def _install_failed(self, error: Exception) -> None:
@@ -135,7 +139,7 @@ class DiskEffects:
         self._node.install_failed()
 
     def _reload_failed(self, error: Exception) -> None:
-        raise FatalError(f"the snapshot can't be read any more: {error}") from error
+        raise FatalError(f"the snapshot can no longer be read: {error}") from error
 
     def _spare_ready(self, _: None) -> None:
         self._preparing_spare = False

@@ -1,7 +1,8 @@
-"""The actions that a node asks for. The server carries them out in order.
+"""Effects: the I/O operations that a node's state machine requests and that the server performs in order.
 
-Each effect must complete before the next begins, unless its docstring says that it ends in a later event. If the
-machine crashes between two effects, the first has happened and the second has not.
+Each effect must complete before the next begins. The exceptions run in the background, and their docstrings name
+the `Node` method that is called on completion. If the machine crashes between two effects, the first has happened
+and the second has not.
 """
 
 from typing import Any
@@ -14,10 +15,12 @@ from nodes.reference.rules import Record
 
 @readonly_keywords
 class Meta:
-    """A node's durable state besides its log. `current_epoch` is the newest epoch that it followed, voted in or led."""
+    """A node's durable state, apart from its log."""
 
     identity: str
+    """A random name for the node's disk. A node that has lost its disk gets a new identity."""
     current_epoch: int = 0
+    """The newest epoch in which the node has followed a primary, voted or been primary."""
     record: Record | None = None
 
 
@@ -42,7 +45,7 @@ class WriteLog(Effect):
 
 @readonly
 class FlushLog(Effect):
-    """Flush the log in the background. Ends in `Node.flushed_to`."""
+    """Flush the log in the background, and then call `Node.flushed_to`."""
 
     upto: int
     generation: int
@@ -57,12 +60,12 @@ class FlushNow(Effect):
 
 @readonly
 class Vouch(Effect):
-    """Set a marker, which a power cut removes, that this node's log vouches (see `rules`)."""
+    """Record that the log is complete (see `rules`), in a marker that survives a kill but not a power cut."""
 
 
 @readonly
 class TruncateLog(Effect):
-    """Durably remove the entries after `after`, and keep their `frames` aside."""
+    """Durably remove the entries after index `after`, and save their `frames` in a separate file."""
 
     after: int
     frames: tuple[bytes, ...]
@@ -92,14 +95,14 @@ class SendReply(Effect):
 
 @readonly
 class Report(Effect):
-    """Report an event to the node's observer, before any effect that results from the event."""
+    """Emit a node event. It is emitted before any effect that results from the event."""
 
     event: dict[str, Any]
 
 
 @readonly
 class SnapshotBegin(Effect):
-    """Start a snapshot of the state at `index`. `history` holds the log's ranges up to there."""
+    """Start a snapshot of the state at `index`. `history` lists the index range of each epoch up to `index`."""
 
     index: int
     history: tuple[Range, ...]
@@ -114,7 +117,7 @@ class SnapshotRows(Effect):
 
 @readonly
 class SnapshotEnd(Effect):
-    """Make the snapshot durable and current. Ends in `Node.snapshot_saved` or `Node.snapshot_failed`."""
+    """Make the snapshot durable and current, and then call `Node.snapshot_saved` or `Node.snapshot_failed`."""
 
 
 @readonly
@@ -126,7 +129,7 @@ class Compact(Effect):
 
 @readonly
 class ReadPart(Effect):
-    """Read a part of the current snapshot. Ends in `Node.part_read`."""
+    """Read a part of the current snapshot, and then call `Node.part_read`."""
 
     to: str
     stream: int
@@ -146,7 +149,7 @@ class WritePart(Effect):
 class InstallSnapshot(Effect):
     """Atomically make the received snapshot current and restart the log after it, with `frames`.
 
-    The old log is kept aside. Ends in `Node.installed` or `Node.install_failed`.
+    The old log is saved for inspection. On completion, `Node.installed` or `Node.install_failed` is called.
     """
 
     index: int
@@ -155,9 +158,9 @@ class InstallSnapshot(Effect):
 
 @readonly
 class Reload(Effect):
-    """Read the current snapshot again. Ends in `Node.reloaded`."""
+    """Read the current snapshot again, and then call `Node.reloaded`."""
 
 
 @readonly
 class Stop(Effect):
-    """End the process, once the messages and answers of this batch have left."""
+    """Exit the process after the messages and replies of this batch have been sent."""

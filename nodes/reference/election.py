@@ -1,6 +1,6 @@
-"""Elections: when a node may stand, how it collects votes, and when it grants its own vote.
+"""Primary elections: when a node may become a candidate, how it collects votes, and when it grants its own vote.
 
-A candidate first holds a trial round (Raft's pre-vote), which changes nothing on the voters. A node that can't win
+A candidate first runs a trial round (Raft's pre-vote), which changes nothing on the voters. A node that cannot win
 therefore never deposes a working primary.
 """
 
@@ -9,12 +9,12 @@ from dataclasses import replace
 from nodes.reference import messages as ms
 from nodes.reference.core import BecomePrimary, BecomeReplica, NodeCore, NodeRole, RoleChange
 from nodes.reference.log import LogEnd
-from nodes.reference.rules import Ballot, newest, obstacle
+from nodes.reference.rules import Ballot, newest_record, obstacle
 from nodes.reference.settings import Failover
 
 
 class Candidate(NodeRole):
-    """The `NodeRole` of a node that stands for one epoch, until it wins or a random timeout passes."""
+    """The role of a node that requests votes for one epoch, until it wins or a random timeout expires."""
 
     def __init__(self, core: NodeCore, now: int, succeeds: int = 0) -> None:
         self._core = core
@@ -52,7 +52,7 @@ class Candidate(NodeRole):
         return self._deadline_ns
 
     def tick(self, now: int) -> RoleChange | None:
-        """Give up at the deadline, and say what the election lacked."""
+        """Abandon the election at the deadline, with a reason that explains why it was not won."""
         if now < self._deadline_ns:
             return None
         refusals = "; ".join(f"{name} {why}" for name, why in sorted(self._refused.items()))
@@ -76,12 +76,12 @@ class Candidate(NodeRole):
         if self._obstacle(now) is not None:
             return None
         if core.settings.leased and _grants_lease(core, now) and core.heard_of not in self._granted:
-            return None  # this node's own vote still belongs to a primary that has not stepped down
+            return None  # this node has granted a lease to a primary that has not stepped down
         if self._trial:
             self._trial = False
             core.save(current_epoch=self.epoch)
             return self.request_votes(now)
-        record = newest(self._granted)
+        record = newest_record(self._granted)
         assert record is not None, "no election is won without a record"
         if obstacle(core.settings, self._granted) is not None:
             record = replace(record, gave_up=(self.epoch, core.settings.primary_of(record.epoch)))
@@ -95,12 +95,12 @@ class Candidate(NodeRole):
 
 
 def ineligibility(core: NodeCore) -> str | None:
-    """Return why this node may not stand for election, or None if it may."""
+    """Return why this node may not become a candidate, or None if it may."""
     settings = core.settings
     if settings.witness:
-        return "waits for a primary: a witness is none"
+        return "waits for a primary: a witness cannot become primary"
     if not core.may_vote:
-        return "waits for a primary that takes it in: its disk is new"
+        return "waits for a primary to admit it: its disk is new"
     if settings.failover is Failover.MANUAL and not settings.leads(core.name, core.highest_epoch):
         return "waits for the last primary, or for an operator"
     if settings.third_site(core.name):
@@ -109,7 +109,7 @@ def ineligibility(core: NodeCore) -> str | None:
 
 
 def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, leading: bool) -> str | None:
-    """Return why this node refuses `peer` its vote, or None. `leading` means that this node holds a lease."""
+    """Return why this node refuses to vote for `peer`, or None. `leading` means that it holds a lease."""
     if not core.may_vote:
         return "has no vote: its disk is new"
     if request.epoch <= core.meta.current_epoch:
@@ -117,7 +117,7 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
     if not core.settings.leads(peer, request.epoch):
         return f"epoch {request.epoch} is not one of {peer}'s"
     if 0 < request.succeeds == core.meta.current_epoch:
-        return None  # that primary needs its lease no longer, and no log is more recent than its own
+        return None  # the primary has handed over to this candidate, which has the primary's whole log
     if core.settings.failover is Failover.MANUAL:
         # The last primary may resume after a restart if nobody was promoted since. A longer log on the voter
         # does not matter, because the primary flushed every write before it acknowledged the write.
@@ -148,5 +148,5 @@ def vote_reply(core: NodeCore, request: ms.AskVote, refusal: str | None) -> ms.V
 
 
 def _grants_lease(core: NodeCore, now: int) -> bool:
-    """Return whether the last lease that this node granted may still run, with a margin for clock drift."""
+    """Return whether the last lease that this node granted may still be valid, allowing for clock drift."""
     return now < core.heard_ns + core.settings.lease_ns * 11 // 10

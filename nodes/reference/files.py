@@ -1,4 +1,4 @@
-"""The store's interface to a file system. It is small, so that the same code runs on simulated disks.
+"""The file system interface of the reference store, which both real and simulated disks implement.
 
 Descriptors are integers, as in POSIX. Content is durable only after `sync` or `sync_data`, and a new or changed
 name only after `sync_directory`. Every method raises OSError as the system call would.
@@ -13,20 +13,20 @@ from typing import Protocol
 
 
 class CorruptDiskError(Exception):
-    """Data that was durable is damaged or missing. The node refuses to start, because starting would hide that."""
+    """Data that was durable is damaged or missing. The node refuses to start rather than hide the data loss."""
 
 
 class Files(Protocol):
     """A file system."""
 
     def open(self, path: Path, *, create: bool = False, truncate: bool = False) -> int:
-        """Open a file to read and write; without `create` it must exist."""
+        """Open a file for reading and writing. The file must exist unless `create` is true."""
 
     def close(self, descriptor: int) -> None:
         """Close a file."""
 
     def read(self, descriptor: int, size: int, offset: int) -> bytes:
-        """Read up to `size` bytes at `offset`; fewer only at the end of the file."""
+        """Read `size` bytes at `offset`, or fewer if the file ends first."""
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         """Write all of `data` at `offset`, into the page cache."""
@@ -66,7 +66,7 @@ class Files(Protocol):
 
 
 class HostFiles:
-    """The real `Files`."""
+    """Implements `Files` with the operating system's calls."""
 
     def open(self, path: Path, *, create: bool = False, truncate: bool = False) -> int:
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0) | (os.O_TRUNC if truncate else 0)
@@ -143,7 +143,7 @@ def opened(files: Files, path: Path, *, new: bool = False) -> Iterator[int]:
 
 
 def write_new(files: Files, path: Path, data: bytes) -> None:
-    """Write a file and flush its content, but not its name."""
+    """Write a file and flush its content. The directory entry is not flushed."""
     with opened(files, path, new=True) as descriptor:
         files.write(descriptor, data, 0)
         files.sync(descriptor)

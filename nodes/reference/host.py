@@ -1,6 +1,7 @@
-"""What a node needs from its machine besides asyncio's connections. A simulator can supply its own host.
+"""The operating system services that a node uses: files, clocks, randomness and background threads.
 
-Markers that outlive a process but not a power cut, so that a restarted node can tell the two apart.
+`ThreadedHost` is the real implementation of `StoreHost`, and the simulator supplies its own. A host also provides
+markers, which survive a process crash but not a power cut. A restarted node uses them to tell which one happened.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class Markers(Protocol):
-    """A set of names that a power cut empties."""
+    """A set of names that survives a process crash but is cleared by a power cut."""
 
     def add(self, name: str, /) -> None:
         """Set a marker, if possible."""
@@ -68,7 +69,7 @@ T = TypeVar("T")
 
 
 class StoreHost(Protocol):
-    """A machine as the store's process sees it."""
+    """The services that a machine provides to the store's process."""
 
     @property
     def files(self) -> Files:
@@ -86,10 +87,10 @@ class StoreHost(Protocol):
         """Return the monotonic time."""
 
     def wall_ns(self) -> int:
-        """Return the nanoseconds since 1970. This clock may be wrong, and may jump back."""
+        """Return the wall-clock time since 1970. This clock may be wrong, and may jump backward."""
 
     def new_identity(self) -> str:
-        """Return a name that no other disk has."""
+        """Return a unique identifier for a blank disk."""
 
     def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
         """Flush a file in the background. Then call `then` with the OSError, or with None."""
@@ -98,13 +99,13 @@ class StoreHost(Protocol):
         """Run a blocking job in the background, after all earlier jobs. Then call `then(result, error)`."""
 
     def report(self, lines: bytes) -> None:
-        """Send events to the node's observer. They have left the process when this returns."""
+        """Emit node events as JSON lines. The lines are written out before this method returns."""
 
     def log(self, line: str) -> None:
-        """Log a line for people."""
+        """Log a human-readable line."""
 
     def on_terminate(self, then: Callable[[], None]) -> None:
-        """Call `then` whenever the process is asked to end."""
+        """Call `then` whenever the process is asked to terminate."""
 
     def close(self) -> None:
         """Wait for the background work."""

@@ -1,6 +1,7 @@
-"""The connections between nodes. Each pair has one, opened by the node that comes first among the members.
+"""Maintains the TCP connections between the nodes of the reference store.
 
-A partition closes no connection. So each end sends keepalives while it is idle, and drops a silent connection.
+Each pair of nodes has one connection, which is opened by the node that comes first in the member list. A network
+partition does not close connections, so both ends send keepalives and drop a connection that receives nothing.
 """
 
 import asyncio
@@ -79,7 +80,7 @@ class PeerLinks:
             link.flush()
 
     def accept(self, transport: asyncio.Transport, splitter: FrameSplitter, hello: ms.Hello) -> "PeerLink":
-        """Take over a connection that an earlier member has opened."""
+        """Take over an incoming connection from a node that precedes this node in the member list."""
         names = self._settings.names
         if hello.name not in names[: names.index(self._settings.name)]:
             raise ProtocolError(f"{hello.name!r} is not a member that connects to this one")
@@ -126,7 +127,7 @@ class PeerLinks:
         message = ms.decode(header)
         if link.peer is None:
             if not isinstance(message, ms.Hello) or message.name not in self._settings.peers:
-                raise ProtocolError("a connection between nodes begins with a member's Hello")
+                raise ProtocolError("a connection between nodes must begin with a Hello from a member")
             self._up(link, message)
         else:
             self._listener.peer_message(link.peer, message, blob, link.heard_ns)
@@ -169,11 +170,11 @@ class PeerLink(asyncio.Protocol):
         try:
             self.receive(self._splitter.feed(data))
         except (ProtocolError, DamageError) as error:
-            self._links.host.log(f"cut off {self.peer or 'a node'}: {error}")
+            self._links.host.log(f"disconnected {self.peer or 'a node'}: {error}")
             self.close()
 
     def receive(self, frames: Iterable[tuple[dict[str, Any], bytes]]) -> None:
-        """Pass frames on. Raises ProtocolError or DamageError if one is invalid."""
+        """Deliver received frames to the listener. Raises ProtocolError or DamageError for an invalid frame."""
         for header, blob in frames:
             if header:  # an empty header is a keepalive
                 self._links.receive(self, header, blob)
@@ -184,7 +185,7 @@ class PeerLink(asyncio.Protocol):
         self.write(b"".join(queue))
 
     def write(self, data: bytes) -> None:
-        """Send bytes. Drop the connection if too many are still unsent."""
+        """Send bytes, or drop the connection if the send buffer exceeds `MAX_UNSENT` bytes."""
         if self._transport.is_closing():
             return
         if self._transport.get_write_buffer_size() > MAX_UNSENT:

@@ -1,9 +1,9 @@
-"""The log in memory: the frames since the last compaction, and the index range of every epoch since the start.
+"""The in-memory copy of a node's replicated log, and the binary format of log entries.
 
-The copy on disk is in `wal`. Snapshots bound the size of both (see `compaction`).
+`Log` contains the entries since the last compaction, and the index range of every epoch since the cluster was
+created. The copy on disk is in `wal`. Snapshots limit the size of both copies (see `core.Snapshots`).
 
-The frame of a log entry, which is the same on disk and on the wire.
-
+An entry is encoded as a *frame*, which is the same on disk and on the network.
 A frame is `length u32 | crc32 u32 | body`, and the CRC covers the body. A body is `index u64 | epoch u64 |
 payload`. The payload is a JSON command, or empty in the entry that opens an epoch.
 """
@@ -30,7 +30,7 @@ class LogEnd:
 
 
 class Log:
-    """The entries from `base + 1` to `last`. A snapshot holds the earlier ones, whose ranges are in `history`."""
+    """The entries from `base + 1` to `last`. Earlier entries are in a snapshot; `history` gives their ranges."""
 
     def __init__(self, *, base: int = 0, history: Sequence[Range] = (), frames: Iterable[bytes] = ()) -> None:
         assert (history[-1][2] if history else 0) == base, "the history must end where the entries begin"
@@ -126,8 +126,8 @@ class Log:
         return removed
 
     def compact(self, upto: int) -> None:
-        """Drop the entries up to `upto`, which a snapshot holds. Their ranges stay."""
-        assert self.base <= upto <= self.last, "only what is in the log can be compacted"
+        """Drop the entries up to `upto`, which must be in a snapshot. Their epoch ranges are kept."""
+        assert self.base <= upto <= self.last, "only entries in the log can be compacted"
         dropped = self._frames[: upto - self.base]
         del self._frames[: upto - self.base]
         self.size_bytes -= sum(map(len, dropped))
@@ -161,13 +161,13 @@ def command_in(frame: bytes) -> dict[str, Any] | None:
 
 
 def position(frame: bytes) -> tuple[int, int]:
-    """Return the index and the epoch of a frame, without touching its payload."""
+    """Return the index and the epoch of a frame, without decoding its payload."""
     index, epoch = HEAD.unpack_from(frame, _BODY_OFFSET)
     return index, epoch
 
 
 def frame_at(data: bytes | memoryview, offset: int) -> bytes | None:
-    """Return the frame at `offset`, or None at zeros or at the end of `data`. Raises DamageError."""
+    """Return the frame at `offset`, or None if only zeros or no bytes are there. Raises DamageError."""
     start = offset + _BODY_OFFSET
     if start > len(data):
         if any(data[offset:]):

@@ -1,8 +1,8 @@
-"""The messages between nodes, and their encoding.
+"""The messages that the nodes of the reference store exchange, and their encoding.
 
-A message is a JSON header and an optional blob, which holds entries or a part of a snapshot. The header names the
-message's class. Messages may be lost, duplicated or late, so they carry their epoch and the number of their
-stream.
+A message is a JSON header and an optional blob, which contains log entries or a part of a snapshot. The header
+names the message's class. A *stream* is one replication session between the primary and a replica. Messages may be
+lost, duplicated or delayed, so they carry their epoch and their stream's number.
 """
 
 import types
@@ -13,7 +13,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from nodes.reference.readonly import readonly_keywords
 from nodes.reference.rules import Record
-from nodes.reference.wire import ProtocolError, own_json
+from nodes.reference.wire import ProtocolError, to_json_fast
 
 
 @readonly_keywords
@@ -32,7 +32,7 @@ class ToPrimary:
 
 @readonly_keywords
 class Hello:
-    """The first message on a connection. A `blank` node belongs to no cluster yet."""
+    """The first message on a connection. `blank` means that the sender does not belong to a cluster yet."""
 
     name: str
     identity: str
@@ -43,7 +43,7 @@ class Hello:
 class AskVote:
     """Asks for a vote in `epoch`. A `trial` only asks whether the voter would grant the vote.
 
-    `succeeds` is the epoch whose primary has stepped down for this candidate, or 0.
+    `succeeds` is the epoch of a primary that has handed over to this candidate in a switchover, or 0.
     """
 
     epoch: int
@@ -55,7 +55,7 @@ class AskVote:
 
 @readonly_keywords
 class VoteReply:
-    """The answer to AskVote; `current_epoch` is the newest epoch that the voter knows. For `vouches` see `rules`."""
+    """The answer to `AskVote`. `current_epoch` is the voter's newest epoch. For `vouches`, see `rules`."""
 
     epoch: int
     trial: bool
@@ -71,16 +71,15 @@ class VoteReply:
 
 @readonly_keywords
 class Heartbeat(FromPrimary):
-    """Shows that the primary is alive. The reply repeats `at`, from which the lease then counts.
-
-    `stream` is this replica's stream, or 0. `echo` is the replica's latest `clock` that the primary had seen when
-    it read `commit`; 0 means that `commit` may be stale.
-    """
+    """Tells a member that the primary is alive, and asks it to renew the primary's lease."""
 
     at: int
+    """When the primary sent this message. The reply repeats this time, and the lease is measured from it."""
     commit: int
     stream: int
+    """The number of the receiver's stream, or 0."""
     echo: int
+    """The latest `clock` received from the replica when `commit` was read, or 0 if `commit` may be stale."""
     record_epoch: int
     record_seq: int
 
@@ -100,7 +99,7 @@ class HeartbeatReply(ToPrimary):
 
 @readonly_keywords
 class Follow(ToPrimary):
-    """Asks for a stream of the entries after the replica's log, which has these `ranges`."""
+    """Asks the primary to start a stream. `ranges` lists the index range of each epoch in the replica's log."""
 
     stream: int
     identity: str
@@ -112,7 +111,7 @@ class Follow(ToPrimary):
 
 @readonly_keywords
 class Accept(FromPrimary):
-    """Starts the stream after `common`. The replica must truncate its log there."""
+    """Starts a stream after index `common`. The replica must remove any later entries from its log."""
 
     stream: int
     common: int
@@ -120,10 +119,10 @@ class Accept(FromPrimary):
 
 @readonly_keywords
 class Install(FromPrimary):
-    """Offers the snapshot at `index`, because one of the logs no longer has the entry where they diverge.
+    """Offers the snapshot at `index`, because one of the two logs is compacted past the point where they diverge.
 
-    The logs agree up to `common`. Shared entries after the snapshot follow as `Rest`, so that the replica never
-    drops an entry that it has acknowledged, even for a moment.
+    The logs agree up to `common`. Shared entries after the snapshot follow in `Rest` messages, so that the replica
+    never drops an entry that it has acknowledged, even temporarily.
     """
 
     stream: int
@@ -142,7 +141,7 @@ class AskPart(ToPrimary):
 
 @readonly_keywords
 class Part(FromPrimary):
-    """A part of the snapshot's file (the blob); `end` marks the last."""
+    """Carries a part of the snapshot file in the blob. `end` is true for the last part."""
 
     stream: int
     index: int
@@ -152,7 +151,7 @@ class Part(FromPrimary):
 
 @readonly_keywords
 class Rest(FromPrimary):
-    """Shared entries (the blob) after the snapshot at `index`. More such messages may follow."""
+    """Carries entries that both logs share after the snapshot at `index`. More such messages may follow."""
 
     stream: int
     index: int
@@ -160,7 +159,7 @@ class Rest(FromPrimary):
 
 @readonly_keywords
 class Append(FromPrimary):
-    """Entries (the blob's frames) that follow (`prev`, `prev_epoch`)."""
+    """Carries log entries in the blob. They follow the entry with index `prev` and epoch `prev_epoch`."""
 
     stream: int
     prev: int
@@ -171,7 +170,7 @@ class Append(FromPrimary):
 
 @readonly_keywords
 class Appended(ToPrimary):
-    """A replica's acknowledgement: its log is on disk up to `flushed`, in its page cache up to `written`."""
+    """Acknowledges that a replica's log is on disk up to `flushed` and in its page cache up to `written`."""
 
     stream: int
     flushed: int
@@ -204,7 +203,7 @@ class StepDown:
 
 @readonly_keywords
 class TakeOver:
-    """Says that the primary of `epoch` has stepped down for the receiver, which holds its whole log."""
+    """Tells the receiver to start an election, because the primary of `epoch` has handed over to it."""
 
     epoch: int
 
@@ -265,7 +264,7 @@ def encode(message: Message) -> bytes:
     header: dict[str, Any] = {"is": name}
     for field in kind.shape:
         header[field] = getattr(message, field)
-    return own_json(header)
+    return to_json_fast(header)
 
 
 def decode(header: dict[str, Any]) -> Message:

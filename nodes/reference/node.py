@@ -4,8 +4,8 @@ The node does no I/O and has no global state. It reads a clock only when an oper
 each event with the monotonic time in nanoseconds. After a batch of events, the caller calls `drain` once and
 carries out the effects in order. Concurrent requests thus share one write, one flush and one message.
 
-The node routes each event to its current role (`primary`, `replica` or the candidate of `election`). Only the node
-changes that role.
+The node routes each event to its current role: `Primary`, `Replica`, `Candidate` or `Stopping`. Roles request
+changes of role, and the node applies them.
 """
 
 import random
@@ -21,7 +21,7 @@ from nodes.reference.core import (
     BecomeReplica,
     NodeCore,
     NodeRole,
-    Recovered,
+    RecoveredState,
     RoleChange,
 )
 from nodes.reference.election import Candidate, vote_refusal, vote_reply
@@ -40,7 +40,7 @@ class Node:
     def __init__(
         self,
         settings: NodeSettings,
-        found: Recovered,
+        found: RecoveredState,
         *,
         now: int,
         rng: random.Random,
@@ -72,14 +72,15 @@ class Node:
         return 0 if self.core.snapshots.busy else self.role.wake_at()
 
     def tick(self, now: int) -> None:
-        """Do the work that is due."""
+        """Handle expired timers."""
         self.change_role(self.role.tick(now), now)
 
     def shut_down(self, now: int) -> None:
-        """Begin a clean shutdown, which ends in the effect `Stop`."""
+        """Begin a clean shutdown. The last effect of the shutdown is `Stop`."""
         self.core.stopping = True
         if isinstance(self.role, Primary):
-            self.role.handover = self.role.handover or Handover(self.core, now)  # a switchover goes first
+            # A switchover that is already in progress finishes first.
+            self.role.handover = self.role.handover or Handover(self.core, now)
         else:
             self.change_role(SHUTS_DOWN, now)
 
@@ -144,7 +145,7 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
-                    # Without leases, its voters let it resume with any log after a power cut.
+                    # Without leases, voters accept any log from a restarted primary, so the log must be durable.
                     if not self.core.settings.leased:
                         self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)
@@ -159,7 +160,7 @@ class Node:
         if epoch < core.meta.current_epoch:
             return None
         if epoch > core.meta.current_epoch:
-            self._promise(epoch, f"{peer} is primary of epoch {epoch}", now)
+            self._advance_epoch(epoch, f"{peer} is primary of epoch {epoch}", now)
         if not isinstance(self.role, Replica) or self.role.primary != peer or self.role.epoch != epoch:
             self.change_role(BecomeReplica(peer), now)
         core.heard_ns, core.heard_of, core.led_ns = now, peer, now
@@ -173,13 +174,13 @@ class Node:
         if not message.trial:
             core.saw_epoch(message.epoch)
             if refusal is None:
-                self._promise(message.epoch, f"voted for {peer} in epoch {message.epoch}", now)
+                self._advance_epoch(message.epoch, f"voted for {peer} in epoch {message.epoch}", now)
                 core.heard_ns, core.heard_of = now, peer
                 self.change_role(BecomeReplica(), now)
         core.send(peer, vote_reply(core, message, refusal))
 
-    def _promise(self, epoch: int, reason: str, now: int) -> None:
-        """Promise to reject all epochs below `epoch`. A primary steps down first, for `reason`."""
+    def _advance_epoch(self, epoch: int, reason: str, now: int) -> None:
+        """Durably reject all epochs below `epoch` from now on. A primary first steps down with `reason`."""
         if isinstance(self.role, Primary):
             self.change_role(BecomeReplica(reason=reason), now)
         self.core.save(current_epoch=epoch)
@@ -187,7 +188,7 @@ class Node:
     # Events from the disk
 
     def flushed_to(self, upto: int, generation: int, now: int) -> None:
-        """Handle the end of a `FlushLog`."""
+        """Handle the completion of a `FlushLog`."""
         self.core.flushing = False
         if generation == self.core.generation:
             self.core.mark_flushed(upto, now)
@@ -197,7 +198,7 @@ class Node:
         self.core.disk_full = full
 
     def reloaded(self, state: KeyValueState) -> None:
-        """Handle the end of a `Reload`."""
+        """Handle the completion of a `Reload`."""
         core = self.core
         core.state, core.applied, core.reloading = state, core.snapshots.current, False
 
@@ -210,7 +211,7 @@ class Node:
         self.core.snapshots.failed(now)
 
     def part_read(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
-        """Handle the end of a `ReadPart`. `data` is empty if that snapshot is no longer current."""
+        """Handle the completion of a `ReadPart`. `data` is empty if the snapshot is no longer current."""
         if isinstance(self.role, Primary) and data:
             self.role.sender.send_part(asked, data, end)
 

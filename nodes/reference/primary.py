@@ -1,6 +1,6 @@
-"""The role that takes writes: it appends, replicates, waits for the copies that its mode requires, and answers.
+"""The primary role: logs and replicates writes, and acknowledges them once they have enough copies.
 
-If another node could be elected, a primary acknowledges only while it holds a lease. A primary commits entries of
+With automatic failover, a primary acknowledges only while it holds a lease. A primary commits entries of
 earlier epochs only by committing an entry of its own epoch after them, as in Raft.
 """
 
@@ -16,12 +16,12 @@ from nodes.reference.replication import Feed, LogSender, Protection
 from nodes.reference.settings import Visibility
 from nodes.reference.state import Command, CommandResult
 from nodes.reference.switchover import Handover
-from nodes.reference.wire import own_json
+from nodes.reference.wire import to_json_fast
 
 
 @dataclass(slots=True)
 class PendingWrite:
-    """A write that waits for its copies. It has a `result` once it is applied."""
+    """A write that is not yet acknowledged. `result` is set when the write is applied."""
 
     index: int
     request: int
@@ -39,7 +39,7 @@ class PendingWrite:
 
 
 class Primary(NodeRole):
-    """The `NodeRole` of the primary of one epoch. `start` is the index of the empty entry that opens the epoch."""
+    """The role of the primary in one epoch. `start` is the index of the epoch's first entry, which is empty."""
 
     def __init__(self, core: NodeCore, term: BecomePrimary, now: int) -> None:
         self._core = core
@@ -57,8 +57,8 @@ class Primary(NodeRole):
         self.protection = Protection(core, self.feeds, term, self.start, now)
 
     def write(self, request: int, command: Command, now: int) -> None:
-        """Append a validated command to the log, or refuse it as too large. The answer waits for the copies."""
-        core, payload = self._core, own_json(command)
+        """Append a validated command to the log, or refuse it if it is too large. `_commit` sends the reply."""
+        core, payload = self._core, to_json_fast(command)
         if len(payload) > MAX_PAYLOAD:
             error = f"the operation has {len(payload)} bytes; at most {MAX_PAYLOAD} are allowed"
             core.reply(request, {"ok": False, "sure": True, "error": error})
@@ -67,7 +67,7 @@ class Primary(NodeRole):
             self._pending.append(PendingWrite(index, request, now))
 
     def resign(self, reason: str, now: int) -> None:
-        """Report the end of this term, and answer all pending writes with an unknown outcome."""
+        """Report that this primary steps down, and answer all pending writes with an unknown outcome."""
         core = self._core
         core.report("stepped_down", now, epoch=self.epoch, reason=reason)
         for write in self._pending:
@@ -77,7 +77,7 @@ class Primary(NodeRole):
         core.led_ns = now
 
     def end_handover(self, now: int) -> RoleChange | None:
-        """End the handover, if there is one and it is ready or overdue."""
+        """Finish a handover that is ready, or abandon one that has timed out."""
         if (handover := self.handover) is None:
             return None
         why_not = handover.obstacle(self.protection.confirmed())
@@ -89,7 +89,7 @@ class Primary(NodeRole):
     # The lease
 
     def lease_until(self, now: int) -> int:
-        """Return the time before which no other node can be elected, or 0 if only operators promote."""
+        """Return the time before which no other node can be elected, or 0 if failover is manual."""
         core, electorate = self._core, self.protection.electorate
         if not core.settings.leased:
             return 0
@@ -120,7 +120,7 @@ class Primary(NodeRole):
             case ms.HeartbeatReply():
                 self._core.saw_epoch(message.current_epoch)
                 if message.current_epoch > self.epoch:
-                    return BecomeReplica(reason=f"{peer} has promised epoch {message.current_epoch}")
+                    return BecomeReplica(reason=f"{peer} has accepted epoch {message.current_epoch}")
                 if message.epoch == self.epoch:
                     feed.identify(message.identity)
                     feed.lease_ns = max(feed.lease_ns, message.at)
@@ -149,27 +149,27 @@ class Primary(NodeRole):
         return self._heartbeat_ns
 
     def tick(self, now: int) -> RoleChange | None:
-        """Close a batch, send heartbeats, admit members, degrade or recover. Step down if the lease stays lost."""
+        """Handle batches, heartbeats, membership and degradation. Step down if the lease is gone."""
         core = self._core
         if core.settings.ship_every_ns and now >= self._batch_ns:
             self._batch_end, self._batch_ns = core.log.last, now + core.settings.ship_every_ns
         if now < self._heartbeat_ns:
             return None
         self._heartbeat_ns = now + core.settings.heartbeat_ns
-        if held := self.holds_lease(now):
+        if has_lease := self.holds_lease(now):
             self._lease_lost_ns = None
         elif self._lease_lost_ns is None:
             self._lease_lost_ns = now
         elif now - self._lease_lost_ns >= core.settings.election_ns:
             return BecomeReplica(reason="a majority is out of reach")
         for peer in self.feeds:
-            self._send_heartbeat(peer, now, current=held and core.commit >= self.start)
+            self._send_heartbeat(peer, now, current=has_lease and core.commit >= self.start)
         self.protection.admit(now)
         self.protection.degrade_or_restore(self._overdue(now), now)
         return None
 
     def _overdue(self, now: int) -> int | None:
-        """Return the first entry that has waited too long for its copies. That may be the entry at `start`."""
+        """Return the index of the first entry that has waited longer than `degrade_after_ns`, or None."""
         first, since_ns = self.start, self._since_ns
         if self._core.commit >= self.start and self._pending:
             first, since_ns = self._pending[0].index, self._pending[0].since_ns
@@ -190,7 +190,7 @@ class Primary(NodeRole):
         self._core.send(peer, heartbeat)
         self.protection.send_record(peer)
 
-    # Acknowledgements
+    # Acknowledgments
 
     def end_batch(self, now: int) -> None:
         core = self._core
@@ -203,16 +203,18 @@ class Primary(NodeRole):
         if not waits and not lagging:
             return
         until = self.lease_until(now)
-        held = not until or now < until
-        if waits and held:
+        has_lease = not until or now < until
+        if waits and has_lease:
             self._commit(now, until)
         for peer in lagging:
-            self.sender.send_entries(peer, self._shippable(peer), current=held and core.commit >= self.start)
+            self.sender.send_entries(
+                peer, self._shippable(peer), current=has_lease and core.commit >= self.start
+            )
 
     def _shippable(self, peer: str) -> int:
-        """Return the last entry that `peer` may get now.
+        """Return the index of the last entry that may be sent to `peer` now.
 
-        A node with a new disk does not wait for batches. It can join only once it has caught up.
+        A node with a new disk is exempt from batching, because it must catch up before it can join.
         """
         settings = self._core.settings
         if (
@@ -225,7 +227,7 @@ class Primary(NodeRole):
         return self._core.log.last
 
     def _commit(self, now: int, until: int) -> None:
-        """Commit, apply and acknowledge the entries that have their copies. The answers expire at `until`."""
+        """Commit, apply and acknowledge the entries that have enough copies. The replies expire at `until`."""
         core = self._core
         confirmed = self.protection.confirmed()
         full = self.protection.fully_copied(confirmed)
@@ -246,7 +248,7 @@ class Primary(NodeRole):
 
 def _open_epoch(core: NodeCore, term: BecomePrimary, now: int) -> int:
     """Make the log and the new epoch durable, append the epoch's first entry, and return its index."""
-    core.flush_now(now)  # inherited entries may be on no other disk, and later elections rely on this one
+    core.flush_now(now)  # inherited entries may be on no other disk, and later elections rely on this log
     core.vouch()
     core.save(current_epoch=term.epoch)
     gave_up = term.record.gave_up

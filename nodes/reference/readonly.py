@@ -1,4 +1,4 @@
-"""Dataclasses that are frozen for the type checker only.
+"""Decorators for dataclasses that are read-only for the type checker but not frozen at run time.
 
 A truly frozen dataclass takes three times as long to create, and a node creates several for each message.
 """

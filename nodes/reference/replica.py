@@ -1,6 +1,6 @@
-"""The role that follows a primary, or waits for one.
+"""The replica role: follows a primary, or waits for one and starts an election after a timeout.
 
-A replica asks for the entries after the end of its log. It then appends, flushes, acknowledges and applies them.
+A replica requests the entries after the end of its log, and then appends, flushes, acknowledges and applies them.
 """
 
 from collections import deque
@@ -18,7 +18,7 @@ RETRY_NS = 300 * MS
 
 
 class Replica(NodeRole):
-    """The `NodeRole` of a node that follows `primary` in one epoch. `primary` is None if no primary is known.
+    """The role of a node that follows `primary` during one epoch. `primary` is None if no primary is known.
 
     The readable state holds every write that was acknowledged before `fresh_ns`.
     """
@@ -32,7 +32,7 @@ class Replica(NodeRole):
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
         self._stream: _Stream | None = None
         self._vouch_at: int | None = None
-        """The first current commit index from this primary. It covers all earlier acknowledgements."""
+        """The first up-to-date commit index from this primary. Flushing up to it sets `vouches` (see `rules`)."""
         self._lazy_flush = core.settings.mode is Mode.SEMI_SYNC_MEMORY
         self._flush_ns = now + core.settings.flush_every_ns
         self._election_ns = max(now, core.heard_ns) + self._random_timeout_ns()
@@ -48,7 +48,7 @@ class Replica(NodeRole):
         return min(due, core.delayed[0][0]) if core.delayed else due
 
     def tick(self, now: int) -> RoleChange | None:
-        """Flush periodically in `semi_sync_memory`, and stand for election if the primary is silent."""
+        """Flush periodically in `semi_sync_memory`, and start an election if the primary is silent."""
         core = self._core
         if self._lazy_flush and now >= self._flush_ns:
             self._flush_ns = now + core.settings.flush_every_ns
@@ -94,7 +94,7 @@ class Replica(NodeRole):
             self._stream = None
 
     def installed(self, now: int) -> None:
-        """Ask at once for the entries after an installed snapshot, before the primary compacts them away."""
+        """Request the entries after a newly installed snapshot immediately, before the primary compacts them."""
         self._stream = None
         self._request_stream(now)
 
@@ -116,9 +116,9 @@ class Replica(NodeRole):
 
     def _learn_commit(self, commit: int, echo: int, now: int) -> None:
         core = self._core
-        if (held := min(commit, core.log.last)) > core.commit:
-            core.commit = held
-            core.delayed.append((now + core.settings.apply_delay_ns, held))
+        if (known_commit := min(commit, core.log.last)) > core.commit:
+            core.commit = known_commit
+            core.delayed.append((now + core.settings.apply_delay_ns, known_commit))
         if echo:
             self._fresh_at.append((commit, echo))
             if self._vouch_at is None:
@@ -147,7 +147,7 @@ class Replica(NodeRole):
             if self._lazy_flush:
                 core.report_stored(first, core.written, "memory", now)
         if core.flushed < core.written and not (self._lazy_flush and core.may_vote):
-            core.flush()  # a node without a vote gets one only after it has flushed all committed entries
+            core.flush()  # a new member may vote only after it has flushed all committed entries
         if self._vouch_at is not None and core.flushed >= self._vouch_at:
             core.vouch()
         while core.delayed and core.delayed[0][0] <= now:
@@ -162,7 +162,7 @@ class Replica(NodeRole):
 
 
 class _Stream:
-    """One request for the primary's log. The primary either accepts it, or sends a snapshot instead."""
+    """One replication session. The primary either accepts the request for entries or sends a snapshot."""
 
     def __init__(self, core: NodeCore, primary: str, now: int) -> None:
         self._core = core
@@ -234,7 +234,7 @@ class _Stream:
 
 
 def heartbeat_reply(core: NodeCore, heartbeat: ms.Heartbeat, now: int) -> ms.HeartbeatReply:
-    """Return the answer to a heartbeat. A stale primary gets one too, and learns from it that it is deposed."""
+    """Return the reply to a heartbeat. A stale primary learns from the reply that it has been deposed."""
     record_epoch, record_seq = core.record.version if core.record else (0, 0)
     return ms.HeartbeatReply(
         epoch=heartbeat.epoch,

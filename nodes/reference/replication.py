@@ -1,10 +1,12 @@
-"""The primary's side of replication: how far each replica is, and which entries or snapshot it gets next.
+"""The primary's side of replication: sends the log to replicas, and tracks which replicas count as copies.
 
-How the primary maintains the protection record: who is a member, who is in sync, and when to degrade.
+`LogSender` sends entries and snapshots. `Protection` maintains the protection record (`rules.Record`), which lists
+the members and the nodes that are in sync. It also decides when to *degrade*, that is, to acknowledge writes with
+fewer copies than the mode requires.
 
-The primary proposes each change to all members, and each member stores it durably. The record is *stable* once
-`Record.need` members hold it, because every election then hears one of them. The primary acknowledges nothing that
-relies on a change before the change is stable.
+The primary proposes each change of the record to all members, which store it durably. The record is *stable* once
+`Record.need` members have it, because every election then includes one of them. The primary does not acknowledge a
+write that relies on a change until the change is stable.
 """
 
 from collections import deque
@@ -15,7 +17,7 @@ from typing import Any
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
 from nodes.reference.core import BecomePrimary, NodeCore
-from nodes.reference.rules import majority, protected, protected_degraded
+from nodes.reference.rules import degraded_index, majority, protected_index
 from nodes.reference.settings import Mode
 
 LONG_AGO_NS = -1 << 62
@@ -23,23 +25,22 @@ LONG_AGO_NS = -1 << 62
 
 @dataclass(slots=True)
 class Feed:
-    """The primary's view of one other member. While `stream` is 0, the member gets no entries.
-
-    `common` is the last entry that both logs shared when the member last asked for a stream. `flushed` and
-    `written` are what the member has acknowledged in this stream. `lease_ns` is when the primary sent the newest
-    heartbeat that the member answered. `clock` is the member's own time in its last message. `record` is the
-    version of the member's protection record.
-    """
+    """The replication progress of one other member, as known to the primary."""
 
     identity: str = ""
     stream: int = 0
+    """The number of the member's stream. No entries are sent while it is 0."""
     common: int = 0
+    """The last index that both logs shared when the member last requested a stream."""
     sent: int = 0
     flushed: int = 0
     written: int = 0
     lease_ns: int = LONG_AGO_NS
+    """When the primary sent the newest heartbeat that the member answered."""
     clock: int = 0
+    """The time on the member's own clock, from its last message."""
     record: tuple[int, int] = (0, 0)
+    """The version of the member's protection record."""
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     in_flight_bytes: int = 0
 
@@ -56,7 +57,7 @@ class Feed:
         self.start(0, 0, 0)
 
     def identify(self, identity: str) -> None:
-        """Note the identity of the member's disk. A new disk voids the stream and the lease."""
+        """Record the identity of the member's disk. A new disk invalidates the stream and the lease."""
         if self.identity != identity:
             self.identity, self.lease_ns = identity, LONG_AGO_NS
             self.stop()
@@ -134,11 +135,11 @@ class LogSender:
 
 
 CATCH_UP_NS = 1_000_000_000
-"""How long writes may wait for all their copies while the primary tries to end a degraded period."""
+"""How long a degraded primary lets writes wait for all their copies while it tries to leave degraded mode."""
 
 
 class Protection:
-    """The protection record of one epoch, and the acknowledgements that it allows.
+    """Maintains the protection record during one epoch, and determines which entries may be acknowledged.
 
     `start` is the index of the epoch's first entry. `electorate` maps the voting members to their identities.
     """
@@ -208,9 +209,9 @@ class Protection:
             self.propose(now, joining=None, need=majority(len(self.record.members)))
 
     def admit(self, now: int) -> None:
-        """Let one node with a new disk join, once it has caught up.
+        """Admit one node that has a new disk and has caught up.
 
-        A node that loses its disk again while it joins may join with its next disk.
+        If a node loses its disk again while it is joining, it can be admitted with the replacement disk.
         """
         if not self.stable:
             return
@@ -226,7 +227,7 @@ class Protection:
     # Copies
 
     def confirmed(self) -> dict[str, int]:
-        """Return how far each replica has acknowledged, on the mode's medium. Only disks on record count."""
+        """Return the last index that each replica has confirmed. Only disks in the protection record count."""
         record, memory = self.record, self._core.settings.mode is Mode.SEMI_SYNC_MEMORY
         return {
             peer: feed.written if memory else feed.flushed
@@ -239,19 +240,19 @@ class Protection:
     def fully_copied(self, confirmed: Mapping[str, int]) -> int:
         """Return the last index that has every copy that the mode requires."""
         core = self._core
-        return protected(core.settings, core.name, core.flushed, confirmed)
+        return protected_index(core.settings, core.name, core.flushed, confirmed)
 
     def acknowledgeable(self, full: int, confirmed: Mapping[str, int]) -> int:
-        """Return the last index that may be acknowledged, degraded or not. `full` is from `fully_copied`."""
+        """Return the last index that may be acknowledged. `full` is the result of `fully_copied`."""
         if not self._epoch_recorded:
             return 0
         core, in_sync = self._core, self._degraded
         if in_sync is None or in_sync != self.record.in_sync or not self.stable or self._catch_up_until:
             return full
-        return max(full, protected_degraded(in_sync, core.name, core.flushed, confirmed))
+        return max(full, degraded_index(in_sync, core.name, core.flushed, confirmed))
 
     def degrade_or_restore(self, overdue: int | None, now: int) -> None:
-        """Degrade if an entry is `overdue`. End a degraded period if the replicas are back."""
+        """Enter degraded mode if an entry is `overdue`, or leave it if the replicas have caught up."""
         core = self._core
         if not core.settings.degrade_after_ns:
             return

@@ -1,7 +1,7 @@
-"""The requests of clients and operators, and a node's answers.
+"""Handles the requests that clients and operators send to a node of the reference store.
 
-A request is a JSON object with `op`. An answer has `ok`. If `ok` is false, `error` says why, and `sure` says
-whether the operation certainly did not happen and never will. Only a primary takes writes.
+A request is a JSON object with the field `op`. An answer has the field `ok`. If `ok` is false, `error` gives the
+reason, and `sure` is true if the operation definitely did not and will not happen. Only a primary accepts writes.
 """
 
 from typing import Any
@@ -38,7 +38,7 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
             case "status":
                 core.reply(number, status(core, role, now))
             case "bootstrap" | "promote" if core.stopping:
-                raise _Refusal("this node shuts down")
+                raise _Refusal("this node is shutting down")
             case "switchover":
                 _switch_over(core, _taking_writes(core, role), number, body.get("to"), now)
             case "bootstrap":
@@ -96,7 +96,7 @@ def _taking_writes(core: NodeCore, role: NodeRole) -> Primary:
 
 def _switch_over(core: NodeCore, role: Primary, number: int, to: Any, now: int) -> None:
     if to == core.name or to not in core.settings.data or core.settings.third_site(to):
-        raise _Refusal(f"{to!r} is no replica that may lead")
+        raise _Refusal(f"{to!r} is not a replica that can become primary")
     role.handover = Handover(core, now, to, number)
 
 
@@ -155,9 +155,9 @@ def _bootstrap(core: NodeCore) -> BecomePrimary:
 
 def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
     if core.settings.witness or core.reloading:
-        raise _Refusal("a witness, or a node that loads its state, can't be primary")
+        raise _Refusal("a witness, or a node that is loading its state, cannot be primary")
     if force:
-        # This node becomes the whole cluster. The other nodes count again once they have caught up with it.
+        # This node becomes the only member. The other nodes rejoin after they have caught up with it.
         epoch = _operator_epoch(core)
         record = Record(epoch=epoch, seq=1, members={core.name: core.meta.identity}, need=1)
         core.commit = core.log.last
@@ -177,6 +177,6 @@ def _operator_epoch(core: NodeCore) -> int:
     """Return the epoch for a promotion without an election. Its round is the wall-clock time in milliseconds.
 
     A node that has lost its disk does not know which epochs it has used, and its peers may be unreachable. If the
-    node reused an epoch, replicas would confuse the entries of the two terms. Replicas would reject a lower epoch.
+    node reused an epoch, replicas would confuse the old entries with the new. A lower epoch would be rejected.
     """
     return core.settings.epoch_after(core.highest_epoch, least=(core.wall_ns() - YEAR_2000_NS) // MS)

@@ -1,16 +1,16 @@
-"""The promises of the modes as pure functions: what an acknowledgement needs, and what an election needs.
+"""The quorum rules of each replication mode: when a write may be acknowledged, and when an election is won.
 
-The two rules depend on each other. `protected` lets the primary acknowledge a write once a certain set of nodes
-holds it. `obstacle` lets an election pass once it has heard at least one node of every such set. A voter votes
-only for a log that is at least as recent as its own. The winner therefore holds every acknowledged write, unless
-the mode is `async` or the holders have lost their disks. This is Raft's leader completeness (Ongaro and Ousterhout
-2014) with other quorums.
+The two rules depend on each other. `protected_index` lets the primary acknowledge a write once a sufficient set of
+nodes has it. `obstacle` lets a candidate win once it has a vote from at least one node of every such set. A node
+votes only for a log that is at least as recent as its own. The winner therefore has every acknowledged write,
+unless the mode is `async` or the nodes with the write have lost their disks. This is Raft's leader completeness
+(Ongaro and Ousterhout 2014) with different quorums.
 
-In `semi_sync_memory`, a power cut destroys entries that a replica acknowledged from its page cache. A log
-*vouches* only while it certainly holds everything that its node ever acknowledged. A killed process keeps
-vouching. After a power cut, a log vouches again once the node has flushed up to a commit index that a current
-primary has sent since. An election counts only logs that vouch, with one exception. The last primary's log always
-counts, because a primary flushes all that it inherits and all that it acknowledges.
+In `semi_sync_memory`, a power cut can destroy entries that a replica acknowledged from its page cache. Each node
+therefore has a flag, `vouches`, which is true while its log is known to contain every entry that the node has
+acknowledged. The flag survives a kill, but a power cut clears it. It is set again once the node has flushed up to
+a commit index received from a current primary. An election counts only the logs with this flag, and the last
+primary's log, because a primary flushes every entry that it inherits or acknowledges.
 """
 
 from collections.abc import Mapping
@@ -21,26 +21,20 @@ from nodes.reference.settings import Mode, NodeSettings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """The protection record: who belongs to the cluster, and who is in sync.
-
-    - `members` maps each name to the identity of its disk. A node with a new disk neither votes nor counts as a
-      copy until the record lists that disk.
-    - `joining` is the member whose identity has just changed. It votes once a later record says that it has
-      joined.
-    - `need` is how many voters must hold the record, and how many elect a primary: a majority of the members, not
-      counting a new one that is still joining.
-    - `in_sync` is set while the primary is degraded. It lists the nodes that hold every acknowledged write, and an
-      election must hear one of them.
-    - `gave_up` names the last epoch that began without waiting for the previous primary, and that primary.
-    """
+    """The protection record: the replicated metadata that lists the members and the nodes that are in sync."""
 
     epoch: int
     seq: int
     members: Mapping[str, str]
+    """The identity of each member's disk. A disk that is not listed has no vote and does not count as a copy."""
     in_sync: tuple[str, ...] | None = None
+    """While the primary is degraded, the nodes that have every acknowledged write. One of them must vote."""
     joining: str | None = None
+    """The member that was just admitted with a new disk. It may vote once a later record clears this field."""
     need: int
+    """The quorum for elections and for storing this record: a majority, not counting a joining new member."""
     gave_up: tuple[int, str] | None = None
+    """The last epoch that began without waiting for the previous primary, and the name of that primary."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -50,7 +44,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ballot:
-    """What a voter sends with its vote: the identity of its disk, whether its log vouches, and its record."""
+    """The data sent with a vote: the voter's disk identity, its `vouches` flag and its protection record."""
 
     identity: str
     vouches: bool
@@ -62,11 +56,11 @@ def majority(count: int) -> int:
     return count // 2 + 1
 
 
-def protected(settings: NodeSettings, me: str, own: int, confirmed: Mapping[str, int]) -> int:
+def protected_index(settings: NodeSettings, me: str, own: int, confirmed: Mapping[str, int]) -> int:
     """Return the last index that has every copy that the mode requires.
 
-    The primary `me` has flushed its own log up to `own`. `confirmed` says how far each replica has flushed (in
-    `semi_sync_memory`: written). It omits the replicas that do not count.
+    The primary `me` has flushed its own log up to `own`. `confirmed` gives the last index that each replica has
+    flushed (or written, in `semi_sync_memory`). It omits the replicas that do not count as copies.
     """
     others = sorted([confirmed.get(name, 0) for name in settings.data if name != me], reverse=True)
     match settings.mode:
@@ -81,27 +75,28 @@ def protected(settings: NodeSettings, me: str, own: int, confirmed: Mapping[str,
             return min([own, *(confirmed.get(name, 0) for name in settings.sync_set if name != me)])
 
 
-def protected_degraded(in_sync: tuple[str, ...], me: str, own: int, confirmed: Mapping[str, int]) -> int:
+def degraded_index(in_sync: tuple[str, ...], me: str, own: int, confirmed: Mapping[str, int]) -> int:
     """Return the last index that every node in `in_sync` holds."""
     return min([own, *(confirmed.get(name, 0) for name in in_sync if name != me)])
 
 
-def newest(ballots: Mapping[str, Ballot]) -> Record | None:
+def newest_record(ballots: Mapping[str, Ballot]) -> Record | None:
     """Return the newest record that any voter holds."""
     records = [ballot.record for ballot in ballots.values() if ballot.record is not None]
     return max(records, key=lambda record: record.version, default=None)
 
 
 def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: bool = False) -> str | None:
-    """Return what an election still lacks, or None if it is won. `granted` includes the candidate's own vote.
+    """Return why an election is not won yet, or None if it is. `granted` includes the candidate's own vote.
 
-    Every election needs a majority of the members. The semi-sync modes also need all logs but `k`. `sync` and
-    `hybrid` need one log of the sync set. After a degraded acknowledgement, a node that was in sync must vote.
+    Every election needs a majority of the members. The semi-sync modes also need votes from all but `k` data
+    nodes. `sync` and `hybrid` need a vote from the sync set. If the primary was degraded, a node that was in sync
+    must vote.
 
-    In `semi_sync_memory`, these logs must vouch, or the last primary must vote. Once the candidate `gave_up`
-    waiting for that primary, the votes of all other nodes suffice: the winner then holds all that they hold.
+    In `semi_sync_memory`, those votes must have `vouches` set, or the last primary must vote. If the candidate has
+    stopped waiting for the last primary (`gave_up`), the votes of all other nodes are sufficient.
     """
-    record = newest(granted)
+    record = newest_record(granted)
     if record is None:
         return "no voter knows of a cluster"
     voters = {
@@ -118,8 +113,8 @@ def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: 
         return None
     if settings.mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and len(logs) < len(data) - settings.k:
         wanted = "more logs" if settings.mode is Mode.SEMI_SYNC else f"{last}, the last primary, or more logs"
-        doubtful = (voters & data) - logs
-        lost = f"; {_list(doubtful)} may have lost some with the power" if doubtful else ""
+        incomplete = (voters & data) - logs
+        lost = f"; {_list(incomplete)} may have lost entries in a power cut" if incomplete else ""
         return (
             f"waits for {wanted}: has {_list(logs)}, needs {len(data) - settings.k} of {len(data)}, "
             f"because any {settings.k + 1} may hold an acknowledged write{lost}"

@@ -1,9 +1,8 @@
-"""The shell around a node: sockets, timers and the event loop.
+"""Runs a node of the reference store as a server, by connecting its state machine to sockets, timers and a disk.
 
-The server passes all events of one loop iteration to the node, and then carries out the node's effects in order.
-Messages and answers leave last, after the reports and disk writes that they rely on.
-
-The life of a node's process: recover from the disk, serve, and log why the node stopped.
+The server passes all events of one event loop iteration to the node, and then performs the node's effects in
+order. Messages and replies are sent last, after the node events and disk writes that they depend on. `run_node`
+covers the whole life of the process: it recovers from the disk, serves requests, and logs why the node stopped.
 """
 
 import asyncio
@@ -23,17 +22,17 @@ from nodes.reference.log import DamageError
 from nodes.reference.node import Node
 from nodes.reference.settings import NodeSettings
 from nodes.reference.storage import FatalError, Storage
-from nodes.reference.wire import FrameSplitter, ProtocolError, is_deeper, own_json, pack
+from nodes.reference.wire import FrameSplitter, ProtocolError, is_deeper, pack, to_json_fast
 
 MAX_UNREAD = 32 << 20
-"""A client that leaves more bytes of answers unread is disconnected."""
+"""A client is disconnected if its unread replies exceed this many bytes."""
 
 MAX_LEVELS = 100
-"""The deepest nesting of a request. The node must be able to encode each value again."""
+"""The maximum nesting depth of a request, which ensures that the node can encode each value again."""
 
 
 class Server:
-    """One running node, and the `PeerListener` of its links."""
+    """Serves one node. It is also the `PeerListener` for the node's connections to other nodes."""
 
     def __init__(self, settings: NodeSettings, storage: Storage, *, host: StoreHost) -> None:
         self._settings = settings
@@ -53,7 +52,7 @@ class Server:
         self._stopped = False
 
     async def run(self, host: str, port: int) -> None:
-        """Serve until the node has shut down. Raises FatalError, or OSError if the address can't be used."""
+        """Serve until the node has shut down. Raises FatalError, or OSError if the address cannot be used."""
         loop = self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[None] = loop.create_future()
         listener = await loop.create_server(lambda: ClientConnection(self), host, port, backlog=512)
@@ -63,7 +62,7 @@ class Server:
             self.wake()
             await self._ended
         except OSError as error:
-            raise FatalError(f"the disk can't be written: {error}") from error
+            raise FatalError(f"cannot write to the disk: {error}") from error
         finally:
             self._stopped = True
             listener.close()
@@ -74,7 +73,7 @@ class Server:
     # Events from outside
 
     def wake(self) -> None:
-        """Drain the node in the next iteration of the loop."""
+        """Schedule `Node.drain` for the next iteration of the event loop."""
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._drain)
@@ -105,7 +104,7 @@ class Server:
     def _dispatch(
         self, handler: Callable[..., None], *args: Any, passes: tuple[type[Exception], ...] = ()
     ) -> None:
-        """Call a handler, then schedule a drain. Any exception but those in `passes` stops the node."""
+        """Call a handler and schedule a drain. An exception stops the node, unless its type is in `passes`."""
         if self._stopped:
             return
         try:
@@ -131,7 +130,7 @@ class Server:
             self._wake_ns = node.wake_at()
             if self._timer is None or self._wake_ns < self._timer_ns:
                 self._set_timer(self._wake_ns)
-        except Exception as error:  # the disk may now lack something that the node has promised
+        except Exception as error:  # the disk may now lack something that the node considers durable
             self._fail(error)
 
     def _fail(self, error: BaseException) -> None:
@@ -156,7 +155,7 @@ class Server:
         replies: list[fx.SendReply] = []
         for effect in effects:
             if type(effect) is fx.Report:
-                reports.append(own_json(effect.event))
+                reports.append(to_json_fast(effect.event))
             elif type(effect) is fx.Send:
                 self.links.send(effect.to, effect.message, effect.blob)
             elif type(effect) is fx.SendReply:
@@ -186,7 +185,7 @@ class Server:
             body = reply.body
             if reply.until_ns and now >= reply.until_ns:
                 body = {"ok": False, "sure": False, "error": "the lease ended before the answer could leave"}
-            touched.setdefault(client, []).append(pack(own_json({"id": number, **body})))
+            touched.setdefault(client, []).append(pack(to_json_fast({"id": number, **body})))
         for client, frames in touched.items():
             client.send(b"".join(frames))
 
@@ -212,9 +211,9 @@ class ClientConnection(asyncio.Protocol):
                     self._hand_over(header, frames[place + 1 :])
                     return
                 if blob:
-                    raise ProtocolError("a request with a blob")
+                    raise ProtocolError("a request must not have a blob")
                 if is_deeper(header, MAX_LEVELS):
-                    raise ProtocolError(f"a request of more than {MAX_LEVELS} levels")
+                    raise ProtocolError(f"a request is nested more than {MAX_LEVELS} levels deep")
                 self._server.client_request(self, header)
         except (ProtocolError, DamageError) as error:
             self._reject(str(error))
@@ -222,14 +221,14 @@ class ClientConnection(asyncio.Protocol):
     def _hand_over(self, header: dict[str, Any], rest: list[tuple[dict[str, Any], bytes]]) -> None:
         hello = ms.decode(header)
         if not isinstance(hello, ms.Hello):
-            raise ProtocolError("a connection between nodes begins with Hello")
+            raise ProtocolError("a connection between nodes must begin with Hello")
         link = self._server.links.accept(self._transport, self._splitter, hello)
         self._transport.set_protocol(link)
         link.receive(rest)
 
     def _reject(self, why: str) -> None:
         peer = self._transport.get_extra_info("peername")
-        self._server.log(f"cut off {peer[0] if peer else 'a connection'}: {why}")
+        self._server.log(f"disconnected {peer[0] if peer else 'a client'}: {why}")
         self._transport.abort()
 
     def send(self, data: bytes) -> None:
@@ -269,7 +268,7 @@ async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> 
     except BlockingIOError:
         return ended(Exit.IN_USE, f"another process uses {directory}")
     except OSError as error:
-        return ended(Exit.DISK, f"{directory} can't be used: {error}")
+        return ended(Exit.DISK, f"{directory} cannot be used: {error}")
     me = settings.members[settings.names.index(settings.name)]
     try:
         server = Server(settings, storage, host=host)
@@ -278,5 +277,5 @@ async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> 
     except FatalError as error:
         return ended(Exit.DISK, str(error))
     except OSError as error:
-        return ended(Exit.ADDRESS, f"can't listen: {error}")
+        return ended(Exit.ADDRESS, f"cannot listen: {error}")
     return Exit.STOPPED

@@ -1,7 +1,4 @@
-"""The configuration of a node: the members, the mode, timeouts and sizes.
-
-The command-line options of a node.
-"""
+"""The configuration of a reference store node (members, mode, timeouts and sizes) and its command-line options."""
 
 import argparse
 import enum
@@ -19,7 +16,7 @@ ROUND = 100
 
 
 class Mode(enum.StrEnum):
-    """The copies that a write needs before it is acknowledged; see `rules`."""
+    """The replication mode, which determines how many copies a write needs before it is acknowledged."""
 
     ASYNC = "async"
     SEMI_SYNC = "semi_sync"
@@ -58,8 +55,8 @@ class Member:
 class NodeSettings:
     """The configuration of one node. Only `name` differs between the nodes of a cluster.
 
-    `sync_set` is the set of `sync` (default: all data members) or the pair of `hybrid` (default: the first two).
-    `options.NUMBERS` explains the numeric fields.
+    `sync_set` lists the nodes that must have each write: by default, all data nodes in `sync` and the first two in
+    `hybrid`. `NUMBERS` describes the numeric fields.
     """
 
     name: str
@@ -117,7 +114,7 @@ class NodeSettings:
         if len(set(self.names)) != len(self.names):
             raise ValueError("two members have the same name")
         if len(self.names) >= ROUND:
-            raise ValueError(f"at most {ROUND - 1} members")
+            raise ValueError(f"a cluster can have at most {ROUND - 1} members")
         if self.mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and not 1 <= self.k < len(self.data):
             raise ValueError(
                 f"k is {self.k}, but must be from 1 to {len(self.data) - 1} with {len(self.data)} nodes"
@@ -127,11 +124,11 @@ class NodeSettings:
         if self.mode is Mode.HYBRID and len(self.sync_set) != 2:
             raise ValueError("hybrid needs a pair: exactly two nodes in the sync set")
         if self.mode in (Mode.ASYNC, Mode.QUORUM) and self.degrade_after_ns:
-            raise ValueError(f"{self.mode} has no fewer copies to degrade to")
+            raise ValueError(f"{self.mode} cannot degrade to fewer copies")
         if self.give_up_after_ns and (self.mode is not Mode.SEMI_SYNC_MEMORY or not self.leased):
             raise ValueError("only an election in semi_sync_memory can give up on the last primary")
         if self.ship_every_ns and not any(map(self.asynchronous, self.data)):
-            raise ValueError("only the replicas of async and the third site of hybrid can get batches")
+            raise ValueError("batches can be sent only to the replicas of async and the third site of hybrid")
         witnesses = len(self.names) - len(self.data)
         if (self.failover is Failover.WITNESS) != (witnesses == 1 and len(self.data) == 2):
             raise ValueError(
@@ -143,11 +140,11 @@ class NodeSettings:
             raise ValueError("heartbeats must come more often than once a lease")
 
     def third_site(self, name: str) -> bool:
-        """Return whether `name` is outside hybrid's pair. Such a node is never ahead of the pair, nor elected."""
+        """Return whether `name` is outside the synchronous pair of `hybrid`. Such a node is never elected."""
         return self.mode is Mode.HYBRID and name not in self.sync_set
 
     def asynchronous(self, name: str) -> bool:
-        """Return whether no acknowledgement ever waits for the replica `name`."""
+        """Return whether no acknowledgment ever waits for the replica `name`."""
         return self.mode is Mode.ASYNC or self.third_site(name)
 
     def leads(self, name: str, epoch: int) -> bool:
@@ -209,7 +206,7 @@ def parser() -> argparse.ArgumentParser:
     """Return the parser of a node's options."""
     options = StrictParser(
         prog="python -m nodes.reference",
-        description="Run one node of the reference store: a replicated key-value store, written to be read.",
+        description="Run one node of the reference store, a small replicated key-value store.",
         epilog=(
             "Start each member on a blank directory, then bootstrap the cluster once: "
             "acked system client --nodes n1=127.0.0.1:7001,… bootstrap n1"
@@ -264,7 +261,7 @@ def default_of(name: str) -> int:
 
 
 def _field_of(name: str) -> tuple[str, int]:
-    """Return the field of `NodeSettings` behind a numeric option, and the factor between their units."""
+    """Return the `NodeSettings` field for a numeric option, and the factor that converts the option's unit."""
     return name.replace("_ms", "_ns").replace("_kb", "_bytes"), {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
 
 

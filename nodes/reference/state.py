@@ -1,4 +1,4 @@
-"""The state machine that the log drives: keys, values, and the sessions that deduplicate retries.
+"""The key-value state to which log entries are applied, including the client sessions that deduplicate retries.
 
 The same entries in the same order give the same state on every node. `put` and `cas` store any JSON value, `add`
 builds a set, `append` a list, and `increment` a number.
@@ -17,12 +17,12 @@ Command = dict[str, Any]
 
 
 class RejectedError(Exception):
-    """The command does not fit the key's current value. The state is unchanged."""
+    """The command cannot be applied to the key's current value. The state is unchanged."""
 
 
 @readonly
 class CommandResult:
-    """A command's value, or why it was rejected. With `unknown`, an earlier attempt may have taken effect."""
+    """A command's return value or error. `unknown` means that an earlier attempt may have taken effect."""
 
     value: Any = None
     error: str | None = None
@@ -162,7 +162,7 @@ def _rows(values: dict[str, Any], sessions: dict[str, tuple[int, CommandResult]]
 
 
 def _plain(value: Any) -> Any:
-    """Return a JSON-compatible copy that later commands can't change."""
+    """Return a JSON-compatible copy that later commands cannot change."""
     if isinstance(value, set):
         return sorted(value, key=repr)
     return list(value) if isinstance(value, list) else value
@@ -215,7 +215,7 @@ def command_error(command: Command) -> str | None:
 def _micro_error(operation: Any) -> str | None:
     match operation:
         case [str(op), str(), *rest] if op in _MICRO_ARGUMENTS:
-            # `get` may carry a null in the place of its answer, as in the usual notation of transactions.
+            # `get` may have null as a placeholder for its result, as in Jepsen's notation for transactions.
             wanted = _MICRO_ARGUMENTS[op]
             if len(rest) != wanted and not (op == "get" and rest == [None]):
                 return f"{op} takes {wanted} values, not {len(rest)}"

@@ -1,20 +1,17 @@
-"""A node's data directory: recovery at start-up, and the files of snapshots.
+"""Manages a node's data directory: crash recovery, the metadata file and snapshot files.
 
-- `meta`: the identity, the promised epoch and the protection record.
-- `flushed`: a lower bound on how far the log was durable.
-- `snapshot`: the state up to some entry.
-- `log/`: the later entries, in segments.
-- `cut/`: entries that diverged from a later primary's log, kept for inspection.
-- `snapshot.to-go-with-N`: a snapshot that is being installed. It counts as soon as the log has segment N.
+- `meta`: the disk's identity, the current epoch and the protection record.
+- `flushed`: a lower bound on the last durable index of the log.
+- `snapshot`: the key-value state up to some entry.
+- `log/`: the later entries, in segments (see `wal`).
+- `cut/`: entries that were truncated because they diverged from a later primary's log, kept for inspection.
+- `snapshot.to-go-with-N`: a snapshot that is being installed. It takes effect as soon as log segment N exists.
 
-The file that holds a node's identity, its promised epoch and its protection record.
+`meta` has two preallocated slots with the same content. The node flushes one slot before it writes the other, so
+the content survives a torn write or damage to either slot, and the node can store a vote even on a full disk.
 
-The file has two preallocated slots with the same content. The node flushes one slot before it writes the other, so
-the content survives a torn write or damage to either slot. A full disk can't stop the node from storing a vote.
-
-The format of a snapshot: a header, batches of rows and a row count, each as JSON with a length and a checksum.
-
-A snapshot is written under a temporary name, flushed and then renamed, so a crash never leaves a partial one.
+A snapshot consists of a header, batches of rows and a row count, each stored as JSON with a length and a checksum.
+It is written under a temporary name, flushed and then renamed, so a crash never leaves a partial snapshot.
 """
 
 import contextlib
@@ -25,7 +22,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from nodes.reference.core import Recovered
+from nodes.reference.core import RecoveredState
 from nodes.reference.effects import Meta
 from nodes.reference.files import CorruptDiskError, Files, opened, read_whole, rename_durably
 from nodes.reference.log import Log, Range, position
@@ -33,7 +30,7 @@ from nodes.reference.messages import record_from_json, record_to_json
 from nodes.reference.settings import NodeSettings
 from nodes.reference.state import KeyValueState
 from nodes.reference.wal import Wal
-from nodes.reference.wire import ProtocolError, from_json, own_json
+from nodes.reference.wire import ProtocolError, from_json, to_json_fast
 
 _WAITING = "snapshot.to-go-with-"
 
@@ -43,7 +40,7 @@ class FatalError(Exception):
 
 
 class Storage:
-    """The open directory. All methods block, so the server calls those for snapshots in a worker thread."""
+    """An open data directory. All methods block, so the server calls the snapshot methods in a worker thread."""
 
     def __init__(self, directory: Path, settings: NodeSettings, *, files: Files, identity: str) -> None:
         """Open the directory and read it into `recovered`. A blank disk gets `identity`.
@@ -61,7 +58,7 @@ class Storage:
         self.wal = Wal(directory / "log", files=files, segment_bytes=settings.segment_bytes)
         self.recovered = self._recover()
 
-    def _recover(self) -> Recovered:
+    def _recover(self) -> RecoveredState:
         self._finish_installation()
         state = KeyValueState(sessions=self._sessions)
         base, history = self._load(state)
@@ -80,7 +77,7 @@ class Storage:
             start = found.first - 1
             kept = [(epoch, first, min(last, start)) for epoch, first, last in history if first <= start]
             log = Log(base=start, history=kept, frames=found.frames)
-        return Recovered(meta=self.meta_file.meta, log=log, state=state, snapshot=base)
+        return RecoveredState(meta=self.meta_file.meta, log=log, state=state, snapshot=base)
 
     def _load(self, state: KeyValueState) -> tuple[int, list[Range]]:
         path = self._directory / "snapshot"
@@ -111,7 +108,7 @@ class Storage:
     def finish_snapshot(self) -> None:
         """Make the snapshot durable and current. Raises OSError if that fails or the snapshot was abandoned."""
         if self._writer is None:
-            raise OSError("the snapshot had been given up")
+            raise OSError("the snapshot was abandoned")
         self._writer.finish()
         self._writer = None
 
@@ -142,7 +139,7 @@ class Storage:
         """Make the received snapshot current and restart the log after it with `frames`, durably and atomically.
 
         A crash leaves either the old snapshot and log or the new ones. Raises BadSnapshotError if the file is
-        not the snapshot at `index`, and OSError if the disk is full; nothing has changed in both cases. Any later
+        not the snapshot at `index`, and OSError if the disk is full. In both cases, nothing has changed. Any later
         failure raises FatalError.
         """
         arrived = self._directory / "snapshot.in"
@@ -164,7 +161,7 @@ class Storage:
         return state, history
 
     def _finish_installation(self) -> None:
-        """Complete an interrupted installation if its log was begun. Otherwise remove its snapshot."""
+        """Complete an interrupted installation if its log segment exists. Otherwise remove its snapshot."""
         for name in self._files.names(self._directory):
             if name == f"{_WAITING}{self.wal.base_number}":
                 rename_durably(self._files, self._directory / name, self._directory / "snapshot")
@@ -184,7 +181,7 @@ _META_HEAD = struct.Struct(">QII")
 
 
 class MetaFile:
-    """The open file. Not thread-safe."""
+    """The open `meta` file. Not thread-safe."""
 
     def __init__(self, path: Path, *, files: Files, identity: str) -> None:
         """Open the file, or create it with `identity`. Raises CorruptDiskError if both slots are damaged."""
@@ -288,7 +285,7 @@ class SnapshotWriter:
             self._files.unlink(self._temporary)
 
     def _write(self, value: Any) -> None:
-        body = own_json(value)
+        body = to_json_fast(value)
         data = _HEAD.pack(len(body), zlib.crc32(body)) + body
         self._files.write(self._descriptor, data, self._offset)
         self._offset += len(data)
@@ -299,7 +296,7 @@ def read(path: Path, state: KeyValueState, *, files: Files) -> tuple[int, list[R
     chunks = _chunks(path.name, read_whole(files, path))
     head = next(chunks, None)
     if not isinstance(head, dict) or "history" not in head:
-        raise BadSnapshotError(f"{path.name} has no head")
+        raise BadSnapshotError(f"{path.name} has no header")
     count = 0
     for rows in chunks:
         if isinstance(rows, dict):
@@ -309,14 +306,14 @@ def read(path: Path, state: KeyValueState, *, files: Files) -> tuple[int, list[R
         for row in rows:
             state.load(row)
         count += len(rows)
-    raise BadSnapshotError(f"{path.name} is cut short")
+    raise BadSnapshotError(f"{path.name} is truncated")
 
 
 def _chunks(name: str, data: bytes) -> Iterator[Any]:
     offset = 0
     while offset < len(data):
         if offset + _HEAD.size > len(data):
-            raise BadSnapshotError(f"{name} is cut short")
+            raise BadSnapshotError(f"{name} is truncated")
         length, crc = _HEAD.unpack_from(data, offset)
         offset += _HEAD.size
         body = data[offset : offset + length]

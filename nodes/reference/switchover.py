@@ -1,8 +1,8 @@
-"""How a node leaves without losing a write: a switchover, and a clean shutdown.
+"""Switchover and clean shutdown: the two ways in which a primary steps down without losing a write.
 
-In both, the primary first refuses new writes. It steps down once it has answered the earlier ones, and replicas
-hold its whole log. A successor then stands for election at once, as in Raft's leadership transfer (Ongaro 2014,
-section 3.10). If the replicas take too long, a switchover is called off, and a shutdown goes on without them.
+In both cases, the primary first refuses new writes. It steps down once it has answered the pending writes and the
+replicas have its whole log. In a switchover, the successor then starts an election immediately, as in Raft's
+leadership transfer (Ongaro 2014, section 3.10). After a timeout, a switchover is canceled but a shutdown proceeds.
 """
 
 from nodes.reference import effects as fx
@@ -14,7 +14,7 @@ SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
 
 class Handover:
-    """A primary's wait before it steps down. A switchover has a `successor`, and an operator's `request`."""
+    """The period in which a primary waits to step down. `successor` and `request` are set only in a switchover."""
 
     def __init__(self, core: NodeCore, now: int, successor: str | None = None, request: int = 0) -> None:
         self._core = core
@@ -23,10 +23,10 @@ class Handover:
         self.deadline_ns = now + core.settings.lease_ns + core.settings.election_ns
 
     def obstacle(self, confirmed: dict[str, int]) -> str | None:
-        """Return why the primary can't step down yet, or None.
+        """Return why the primary cannot step down yet, or None.
 
-        The successor, or else each connected replica, must have `confirmed` the whole log. And the connected nodes
-        must be enough to elect a successor, because an election may need more nodes than a write does.
+        The successor must have confirmed the whole log; in a shutdown, every connected replica must. The connected
+        nodes must also be able to elect the successor, because an election may need more nodes than a write does.
         """
         core = self._core
         peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
@@ -48,14 +48,14 @@ class Handover:
         return BecomeReplica(reason=f"it hands over to {self._successor}")
 
     def give_up(self, reason: str) -> BecomeReplica | None:
-        """Call a switchover off, or go on with a shutdown."""
+        """Stop waiting: cancel a switchover, or proceed with a shutdown."""
         if self._successor:
             self._core.reply(self._request, {"ok": False, "sure": True, "error": f"called off: {reason}"})
         return SHUTS_DOWN if self._core.stopping else None
 
 
 class Stopping(NodeRole):
-    """The last `NodeRole` of a process. It takes no messages, flushes the log, and exits."""
+    """The role of a node that is shutting down. It ignores messages, flushes the log and exits."""
 
     def __init__(self, core: NodeCore, now: int) -> None:
         self._core = core

@@ -1,21 +1,18 @@
-"""The write-ahead log on disk: a sequence of append-only files in the format of `segments`.
+"""The write-ahead log on disk, which is a sequence of append-only segment files, and its crash recovery.
 
-Segments are allocated ahead of time, so a full disk never interrupts a write. After each flush, the log stores the
-last durable index in the small file `flushed`. This *hint* helps recovery to tell damage from a torn tail.
+Segments are preallocated, so a full disk never interrupts a write and zeros indicate the end of the data. A
+segment has a header (a magic number and the index of its first entry) followed by frames (see `log`). A frame with
+index 0 is a control record, called a *mark*. Its epoch field contains its type, and its payload is an index n:
 
-The format of the log's files, and how recovery reads them.
+- FLUSHED precedes each write, and records that the entries up to n were durable at that time.
+- CUT records that the log was truncated after entry n. The mark is written twice, and flushed each time.
+- BASE begins a segment, and records that a snapshot of the entries up to n replaces all older segments.
 
-A segment has a header (magic, and the index of its first entry) followed by frames (see `records`). Its space is
-preallocated, so zeros mark its end. Frames with index 0 are not entries but *marks*, whose epoch field holds their
-kind and whose payload is an index n:
+After each flush, the last durable index is also written to the small file `flushed`, which is called the *hint*.
 
-- FLUSHED precedes each write: the entries up to n were durable at that time.
-- CUT says that the entries after n no longer count. The mark is written twice, and flushed each time.
-- BASE opens a segment: a snapshot holds the entries up to n, and older segments no longer count.
-
-The log ends at the last intact frame of the last segment. A torn tail was never durable and so never acknowledged,
-and recovery removes it. If a later mark or the file `flushed` proves that the damaged bytes were durable, recovery
-refuses the log instead.
+The log ends at the last intact frame of the last segment. Recovery removes a torn tail, because it was never
+durable and therefore never acknowledged. If a later mark or the hint shows that the damaged bytes had been
+durable, recovery raises CorruptDiskError instead.
 """
 
 import errno
@@ -38,16 +35,15 @@ MARK_BYTES = FRAME.size + HEAD.size + VALUE.size
 
 @dataclass(slots=True)
 class RecoveredLog:
-    """The entries on a disk: `frames`, from index `first` on.
-
-    `segments` lists each file with the index in its header. In the last file, the intact frames end at
-    `end_offset`, and `torn_bytes` of garbage follow.
-    """
+    """The log that recovery has read from a disk."""
 
     first: int = 1
+    """The index of the first entry in `frames`."""
     frames: list[bytes] = field(default_factory=list)
     segments: list[tuple[Path, int]] = field(default_factory=list)
+    """Each segment file, with the index in its header."""
     end_offset: int = 0
+    """Where the intact frames end in the last file. They are followed by `torn_bytes` of garbage."""
     torn_bytes: int = 0
 
     @property
@@ -166,7 +162,7 @@ class Wal:
         self.spare = SpareSegment(directory / "spare", files, segment_bytes)
         self._offset = 0
         self.base_number: int | None = None
-        """The number of the last recovered segment that a `reset` began, or None."""
+        """The number of the last recovered segment that was created by `reset`, or None."""
         self.found = self._recover()
         self._flushed = self.found.last
 
@@ -200,14 +196,14 @@ class Wal:
     def descriptor(self) -> int:
         """The file to `fdatasync` to make all writes so far durable. It stays open until `synced` is called.
 
-        If the flush fails, the content of the disk is unknown, and the node must stop. The file is opened
-        a second time for this, because Linux reports an error only once to each opening. Otherwise another
-        thread's flush could take the error, and a flush of this class would succeed without the data.
+        If the flush fails, the content of the disk is unknown, and the node must stop. This is a second descriptor
+        for the segment, because Linux reports a write error only once per open file. With a shared descriptor, a
+        background flush could consume the error, and this class's own flush would then wrongly succeed.
         """
         return self._background
 
     def synced(self, upto: int) -> None:
-        """Note that the entries up to `upto` are durable. Raises OSError if the hint can't be written.
+        """Note that the entries up to `upto` are durable. Raises OSError if the hint cannot be written.
 
         A full disk is not an error here, because the entries are durable without the hint.
         """
@@ -341,7 +337,7 @@ class Wal:
 
 
 class SpareSegment:
-    """The file for the log's next segment, allocated ahead of time. It exists while `ready` is true."""
+    """The preallocated file for the log's next segment. The file exists while `ready` is true."""
 
     def __init__(self, path: Path, files: Files, size_bytes: int) -> None:
         self.path = path

@@ -1,13 +1,11 @@
-"""The framing of TCP connections, between nodes and with clients.
+"""Framing and JSON encoding for the store's TCP connections, both between nodes and with clients.
 
 A frame is `size u32 | header size u32 | header | blob`. `size` counts the bytes after it, and the header is a JSON
 object. A client's request has an `id`, which the answer repeats.
 
-Fast, compact JSON for the wire and the disk.
-
-For small texts, `json.dumps` and `json.loads` spend most of their time on set-up, so this module reuses one
-encoder and one decoder. It uses msgspec if that is installed, and falls back to `json` wherever the two would
-disagree. Only the spelling of exponents differs. NaN and the infinities are refused in both directions.
+For short texts, `json.dumps` and `json.loads` spend most of their time on setup, so this module reuses one encoder
+and one decoder. It uses msgspec if it is installed, and falls back to `json` wherever the two would give different
+results, apart from the spelling of exponents. NaN and infinity are rejected when encoding and when decoding.
 """
 
 import json
@@ -77,7 +75,7 @@ class FrameSplitter:
 _encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 _c_encode: Callable[[Any, int], tuple[str, ...]] | None = None
 if make := getattr(encoder, "c_make_encoder", None):
-    # `JSONEncoder.encode` builds this encoder on every call. Ours omits the check for circular references.
+    # `JSONEncoder.encode` builds this encoder on every call. This one omits the check for circular references.
     _c_encode = make(
         None, _encoder.default, encoder.encode_basestring_ascii, None, ":", ",", False, False, False
     )
@@ -109,12 +107,12 @@ else:
 
 
 def to_json(value: Any) -> bytes:
-    """Encode any value. Raises TypeError, ValueError or RecursionError if JSON can't represent the value."""
+    """Encode any value. Raises TypeError, ValueError or RecursionError if JSON cannot represent the value."""
     text = _encoder.encode(value) if _c_encode is None else "".join(_c_encode(value, 0))
     return text.encode()
 
 
-def own_json(value: Any) -> bytes:
+def to_json_fast(value: Any) -> bytes:
     """Encode like `to_json`, but faster. Only for plain JSON values: msgspec would accept bytes and dates too."""
     if _fast_encode is not None:
         try:

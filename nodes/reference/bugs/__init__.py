@@ -1,7 +1,7 @@
 """Known defects that can be planted in the reference store, to test that Acked finds them.
 
 Each bug is a small edit of the store's source, which `nodes.systems.planting` applies to a temporary copy. The
-store itself has no switches, so a run never has a bug that its scenario does not name.
+store has no options that enable bugs, so a run can contain only the bug that its scenario names.
 """
 
 from collections.abc import Mapping
@@ -12,4 +12,4 @@ from nodes.reference.bugs import acknowledgement, disks, elections, maintenance,
 _FILES = (acknowledgement, elections, recovery, disks, published, maintenance)
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for file in _FILES for bug in file.BUGS}
-"""Each bug by its name."""
+"""All planted bugs of the store, by name."""

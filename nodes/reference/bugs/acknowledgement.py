@@ -1,10 +1,9 @@
-"""Way 1: acknowledged before durable.
+"""Planted bugs that make the store acknowledge a write too early or misreport its outcome.
 
-Way 2: acknowledged from the wrong copy: one in memory, one counted twice, or one that does not count.
-
-Way 3: the primary degrades, and clients or elections do not learn of it.
-
-Way 8: the store, its sessions or its client misread the outcome of an operation.
+- A write is acknowledged before it is durable.
+- The primary counts a copy that is only in memory, counts a copy twice, or counts the wrong replica.
+- The primary degrades to fewer copies without informing clients or later elections.
+- The store, its sessions or its client misinterpret the outcome of an operation.
 """
 
 from harness.api.contract import Mode
@@ -17,13 +16,13 @@ _SYNC = Where(modes=(Mode.SYNC,), settings={"degrade_after_ms": 100})
 
 
 _QUICK = {"lease_ms": 150, "election_ms": 200, "heartbeat_ms": 30}
-"""Failovers that finish while a client is still retrying."""
+"""Timeouts short enough that a failover finishes while a client is still retrying."""
 
 
 BUGS = (
     Bug(
         name="ack-before-local-flush",
-        summary="The primary counts what it has only written to its page cache as its own durable copy.",
+        summary="The primary counts entries that are only in its page cache as durable.",
         edits=(
             Edit("replication.py", "settings, core.name, core.flushed", "settings, core.name, core.written"),
         ),
@@ -31,7 +30,7 @@ BUGS = (
     ),
     Bug(
         name="lose-last-group-commit-batch",
-        summary="The node takes a flush to cover entries that were written while the flush ran.",
+        summary="The node assumes that a flush covers entries that were written while the flush was running.",
         edits=(
             Edit(
                 "core.py",
@@ -43,14 +42,14 @@ BUGS = (
     ),
     Bug(
         name="own-log-not-counted",
-        summary="A replica's confirmation is enough to acknowledge: the primary's own flush is not awaited.",
+        summary="The primary acknowledges after a replica's confirmation, without waiting for its own flush.",
         edits=(Edit("rules.py", "return min(own, others[settings.k - 1])", "return others[settings.k - 1]"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY)),
         needs=("power-cut",),
     ),
     Bug(
         name="degraded-ack-before-local-flush",
-        summary="While degraded, the primary acknowledges what it has only written to its page cache.",
+        summary="While degraded, the primary acknowledges entries that are only in its page cache.",
         edits=(
             Edit("replication.py", "in_sync, core.name, core.flushed", "in_sync, core.name, core.written"),
         ),
@@ -59,14 +58,14 @@ BUGS = (
     ),
     Bug(
         name="ack-before-replica-flush",
-        summary="A replica confirms as flushed what it has only written to its page cache.",
+        summary="A replica confirms entries as flushed when they are only in its page cache.",
         edits=(Edit("replica.py", "acknowledge(core.flushed", "acknowledge(core.written"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM, Mode.HYBRID)),
         needs=("power-cut",),
     ),
     Bug(
         name="memory-counts-as-disk",
-        summary="The primary takes what a replica holds in memory for a copy on disk, whatever the mode.",
+        summary="In every mode, the primary counts entries in a replica's memory as copies on disk.",
         edits=(
             Edit("replication.py", "feed.written if memory else feed.flushed", "feed.written"),
             Edit("replica.py", "memory=self._lazy_flush", "memory=True"),
@@ -83,7 +82,7 @@ BUGS = (
     ),
     Bug(
         name="count-one-replica-twice",
-        summary="The confirmation of one replica counts as those of two.",
+        summary="The primary counts each replica's confirmation twice.",
         edits=(Edit("rules.py", "], reverse=True)", "] * 2, reverse=True)"),),
         where=Where(modes=(Mode.QUORUM,), nodes=5),
         needs=("partition", "kill"),
@@ -104,7 +103,7 @@ BUGS = (
     ),
     Bug(
         name="sync-set-is-any-one",
-        summary="One member of the sync set is enough for an acknowledgement, instead of all.",
+        summary="The primary waits for only one member of the sync set instead of all members.",
         edits=(
             Edit(
                 "rules.py",
@@ -117,7 +116,10 @@ BUGS = (
     ),
     Bug(
         name="count-the-async-site",
-        summary="The asynchronous site of hybrid counts as the partner, and is sent what the pair may lack.",
+        summary=(
+            "In hybrid mode, the asynchronous site gets uncommitted entries and counts as the "
+            "synchronous copy."
+        ),
         edits=(
             Edit("rules.py", _THE_REST, "return min(own, others[0])"),
             Edit("replication.py", "core.settings.third_site(peer)", "False"),
@@ -127,21 +129,21 @@ BUGS = (
     ),
     Bug(
         name="degrade-silently",
-        summary="The primary does not mark an acknowledgement with fewer copies as degraded.",
+        summary="The primary does not mark an acknowledgment with fewer copies as degraded.",
         edits=(Edit("primary.py", "degraded=write.index > full", "degraded=False"),),
         where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100}),
         needs=("partition", "kill"),
     ),
     Bug(
         name="degrade-though-never",
-        summary="The primary goes on with fewer copies though it is set never to do so.",
+        summary="The primary continues with fewer copies although it is configured never to degrade.",
         edits=(Edit("replication.py", "if not core.settings.degrade_after_ns:", "if False:"),),
         where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC)),
         needs=("partition", "kill"),
     ),
     Bug(
         name="never-leave-degraded",
-        summary="Once degraded, the primary never asks for all copies again, though all replicas are back.",
+        summary="The primary never leaves degraded mode, even after all replicas have returned.",
         edits=(Edit("replication.py", "self._restore(now)", "pass"),),
         where=_SYNC,
         needs=("partition", "kill"),
@@ -158,14 +160,17 @@ BUGS = (
     ),
     Bug(
         name="degraded-ack-before-it-is-on-record",
-        summary="The primary acknowledges as degraded before the other nodes have stored who is in sync.",
+        summary=(
+            "The primary acknowledges degraded writes before other nodes have stored the list of "
+            "in-sync nodes."
+        ),
         edits=(Edit("replication.py", ">= self.record.need", ">= 0"),),
         where=_SYNC,
         needs=("partition", "kill"),
     ),
     Bug(
         name="in-sync-list-not-awaited",
-        summary="While degraded, the primary does not wait for the replicas that it has on record as in sync.",
+        summary="While degraded, the primary does not wait for the replicas that it has recorded as in sync.",
         edits=(Edit("rules.py", "for name in in_sync if name != me", "for name in ()"),),
         where=_SYNC,
         needs=("partition", "kill"),
@@ -188,7 +193,7 @@ BUGS = (
     ),
     Bug(
         name="request-ids-forgotten-at-failover",
-        summary="A new primary does not know which requests its predecessor carried out.",
+        summary="A new primary forgets which requests the previous primary has executed.",
         edits=(
             Edit(
                 "core.py",
@@ -204,7 +209,7 @@ BUGS = (
     ),
     Bug(
         name="transaction-in-part",
-        summary="A transaction changes only the keys that existed before, and is acknowledged as a whole.",
+        summary="A transaction updates only keys that already exist, but is acknowledged as complete.",
         edits=(
             Edit(
                 "state.py",
@@ -229,20 +234,23 @@ BUGS = (
     ),
     Bug(
         name="client-takes-a-timeout-for-a-failure",
-        summary="The client says that an operation failed when its answer did not come in time.",
+        summary="The client reports an operation as failed when the request times out.",
         edits=(Edit("client.py", 'UnknownError(f"{name} did not', 'RefusedError(f"{name} did not'),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM, Mode.SYNC)),
         needs=("partition", "pause"),
     ),
     Bug(
         name="client-takes-a-lost-connection-for-a-failure",
-        summary="The client says that an operation failed when its connection broke before the answer came.",
+        summary="The client reports an operation as failed when the connection breaks before the reply.",
         edits=(Edit("client.py", "set_exception(UnknownError(", "set_exception(RefusedError("),),
         needs=("kill",),
     ),
     Bug(
         name="client-forgets-its-doubt",
-        summary="The client says that an operation failed when its retry is refused, whatever the first try did.",
+        summary=(
+            "The client reports an operation as failed if a retry is refused, "
+            "even if an earlier attempt succeeded."
+        ),
         edits=(Edit("client.py", "\n        raise unknown or RefusedError", "\n        raise RefusedError"),),
         needs=("kill", "partition"),
     ),

@@ -1,6 +1,7 @@
-"""Way 10: the disk lies, tears or rots, and the store trusts it.
+"""Planted bugs in the store's use of its disk.
 
-Way 9: acknowledged writes do not survive when all nodes lose power.
+- The store does not detect a failed flush, a torn write or corrupted data.
+- Acknowledged writes do not survive when all nodes lose power.
 """
 
 from harness.api.contract import Mode
@@ -63,7 +64,7 @@ BUGS = (
     ),
     Bug(
         name="torn-tail-accepted",
-        summary="Recovery takes an entry that a power cut has torn for a whole, empty entry.",
+        summary="Recovery accepts an entry that was torn by a power cut as a valid, empty entry.",
         edits=(_LENIENT_READ, Edit("wal.py", _ADD, _EMPTIED + _TORN_TAIL + _ADD)),
         needs=("power-cut",),
     ),
@@ -106,7 +107,7 @@ BUGS = (
     ),
     Bug(
         name="log-trusted-after-a-failed-flush",
-        summary="After a failed flush and a restart, the node takes the log in its page cache for durable.",
+        summary="After a failed flush and a restart, the node assumes that the log in its page cache is durable.",
         edits=(
             Edit("wal.py", "intact + bytes(found.torn_bytes), 0)", "bytes(found.torn_bytes), self._offset)"),
         ),
@@ -136,7 +137,7 @@ BUGS = (
     ),
     Bug(
         name="segment-without-directory-fsync",
-        summary="The name of a new file of the log is not flushed.",
+        summary="The directory is not flushed after a new log file is created.",
         edits=(Edit("wal.py", "path)\n        self._files.sync_directory(self._directory)", "path)"),),
         where=Where(settings={"segment_kb": 16}),
         needs=("power-cut",),
@@ -163,7 +164,7 @@ BUGS = (
     ),
     Bug(
         name="mark-outlives-the-power",
-        summary="The marker that tells a kill from a power cut is on the disk, and survives both.",
+        summary="The marker that a power cut should erase is stored on disk, so a power cut looks like a kill.",
         edits=(
             Edit(
                 "disk_effects.py",
@@ -181,7 +182,7 @@ BUGS = (
     ),
     Bug(
         name="gives-up-though-never",
-        summary="Elections go on without the last primary after a while, though they are set to wait for it.",
+        summary="Elections stop waiting for the last primary, although they are configured to wait forever.",
         edits=(
             Edit(
                 "election.py",

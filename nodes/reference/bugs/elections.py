@@ -1,6 +1,7 @@
-"""Way 4: the write survives, but the wrong node is promoted.
+"""Planted bugs in elections, leases and fencing.
 
-Way 5: a stale primary goes on acknowledging, or answering reads.
+- A write survives a fault, but a node that lacks the write is promoted.
+- A stale primary continues to acknowledge writes or to answer reads.
 """
 
 from harness.api.contract import Mode
@@ -16,7 +17,7 @@ _ASYNC = Where(modes=(Mode.ASYNC,))
 BUGS = (
     Bug(
         name="promote-the-shortest-log",
-        summary="Voters refuse candidates with a more recent log than their own, not those with an older one.",
+        summary="Voters compare logs the wrong way round: they reject more recent logs and accept older ones.",
         edits=(Edit("election.py", "< core.log.end:", "> core.log.end:"),),
         where=_PROTECTED,
         needs=("partition", "kill"),
@@ -27,14 +28,14 @@ BUGS = (
         edits=(Edit("election.py", "LogEnd(request.log_epoch,", "LogEnd(core.log.end.epoch,"),),
         where=Where(
             modes=(Mode.SEMI_SYNC, Mode.QUORUM),
-            # Clients that give up soon leave a long tail on a primary that is cut off.
+            # With a short client timeout, an isolated primary accumulates many uncommitted entries.
             settings={"retries": False, "timeout_ms": 100, "lease_ms": 700, "election_ms": 710},
         ),
         needs=("partition", "kill"),
     ),
     Bug(
         name="vote-forgotten-by-a-restart",
-        summary="A vote is not durable: after a restart the voter may vote again, or obey the old primary.",
+        summary="A vote is not durable, so a restarted voter may vote again or follow the old primary.",
         edits=(
             Edit(
                 "core.py",
@@ -48,7 +49,7 @@ BUGS = (
     ),
     Bug(
         name="own-epoch-forgotten-by-a-restart",
-        summary="A primary's epoch is not durable: promoted after a restart, it begins the same epoch again.",
+        summary="A primary's epoch is not durable, so it reuses the epoch if it is promoted after a restart.",
         edits=(
             _COUNTED_UP,
             Edit(
@@ -71,14 +72,17 @@ BUGS = (
     ),
     Bug(
         name="forgotten-epoch-begun-again",
-        summary="A promoted node counts up from the epochs that it knows, so it reuses one after a disk loss.",
+        summary=(
+            "A promoted node increments the highest epoch that it knows, "
+            "so it reuses an epoch after a disk loss."
+        ),
         edits=(_COUNTED_UP,),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
         needs=("partition", "promote", "disk-loss"),
     ),
     Bug(
         name="election-without-n-minus-k-logs",
-        summary="In semi-sync, any majority can elect, even one that lacks an acknowledged write.",
+        summary="In semi-sync modes, any majority can elect a primary, even if it lacks an acknowledged write.",
         edits=(Edit("rules.py", "len(logs) < len(data) - settings.k:", "False:"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), nodes=5),
         needs=("partition", "kill"),
@@ -104,7 +108,7 @@ BUGS = (
     ),
     Bug(
         name="election-without-the-pair",
-        summary="The sites of hybrid outside of the pair elect one of themselves.",
+        summary="In hybrid mode, the nodes outside the synchronous pair can elect one of themselves.",
         edits=(
             Edit("rules.py", "pair and not logs & pair:", "False:"),
             Edit("election.py", "if settings.third_site(core.name):", "if False:"),
@@ -114,7 +118,7 @@ BUGS = (
     ),
     Bug(
         name="election-without-those-in-sync",
-        summary="An election after degraded acknowledgements does not need a node that was in sync.",
+        summary="An election after degraded writes does not require a vote from a node that was in sync.",
         edits=(Edit("rules.py", "not logs.intersection(record.in_sync):", "False:"),),
         where=Where(
             modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}
@@ -123,7 +127,7 @@ BUGS = (
     ),
     Bug(
         name="record-of-those-in-sync-forgotten",
-        summary="Replicas do not store who is in sync, so an election after their restart ignores it.",
+        summary="Replicas do not store the list of in-sync nodes, so an election after a restart ignores it.",
         edits=(
             Edit("replica.py", "import deque\n", "import deque\nfrom dataclasses import replace\n"),
             Edit(
@@ -140,14 +144,14 @@ BUGS = (
     ),
     Bug(
         name="waits-in-silence",
-        summary="A candidate that lacks logs gives up without reporting what the cluster waits for.",
+        summary="A candidate that lacks votes does not report why the cluster has no primary.",
         edits=(Edit("node.py", "waits_for=waits_for", 'waits_for=""'),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.ASYNC), nodes=2),
         needs=("disk-loss",),
     ),
     Bug(
         name="old-primary-not-fenced",
-        summary="Replicas follow whichever primary spoke last, and primaries ignore newer epochs.",
+        summary="Replicas follow the primary that contacted them last, and primaries ignore newer epochs.",
         edits=(
             Edit("node.py", "if epoch < core.meta.current_epoch:", "if isinstance(self.role, Primary):"),
             Edit("node.py", "if epoch > core.meta.current_epoch:", "if epoch != core.meta.current_epoch:"),
@@ -159,21 +163,21 @@ BUGS = (
     ),
     Bug(
         name="acks-without-lease",
-        summary="The primary acknowledges though its lease has ended.",
-        edits=(Edit("primary.py", "if waits and held:", "until = 0\n        if waits:"),),
+        summary="The primary acknowledges writes after its lease has expired.",
+        edits=(Edit("primary.py", "if waits and has_lease:", "until = 0\n        if waits:"),),
         where=_ASYNC,
         needs=("partition", "pause"),
     ),
     Bug(
         name="lease-by-one-answer",
-        summary="The answer of one member is enough for the primary's lease.",
+        summary="The primary needs only one member, instead of a majority, to renew its lease.",
         edits=(Edit("primary.py", "needed = self.protection.record.need", "needed = 1"),),
         where=_ASYNC,
         needs=("partition",),
     ),
     Bug(
         name="heartbeats-keep-a-paused-primary-alive",
-        summary="The lease counts from the arrival of an answer to a heartbeat, not from when it was sent.",
+        summary="The lease starts when the reply to a heartbeat arrives, instead of when the heartbeat was sent.",
         edits=(Edit("primary.py", "feed.lease_ns = max(feed.lease_ns, message.at)", "feed.lease_ns = now"),),
         where=Where(modes=(Mode.ASYNC,), settings={"lease_ms": 250, "election_ms": 300}),
         needs=("flaky", "pause", "partition"),
@@ -194,7 +198,7 @@ BUGS = (
     ),
     Bug(
         name="stale-read-without-lease",
-        summary="The primary answers reads though its lease has ended.",
+        summary="The primary answers reads after its lease has expired.",
         edits=(
             Edit("requests.py", "if not role.is_current(now)", "if core.commit < role.start"),
             Edit("requests.py", "role.lease_until(now)", "0"),

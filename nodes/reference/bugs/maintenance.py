@@ -1,11 +1,11 @@
-"""Mistakes of an ordinary day: in a switchover, in a clean shutdown, and when a node returns."""
+"""Planted bugs that affect maintenance: a switchover, a clean shutdown, or a node that rejoins the cluster."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
 
 
 def _leads_alone(condition: str) -> tuple[Edit, ...]:
-    """Return the edits by which a candidate founds a cluster of its own, in an epoch that the others obey."""
+    """Return edits that make a candidate elect itself, in a much higher epoch, whenever `condition` is true."""
     return (
         Edit("election.py", "import Ballot,", "import Ballot, Record,"),
         Edit(
@@ -23,7 +23,10 @@ def _leads_alone(condition: str) -> tuple[Edit, ...]:
 BUGS = (
     Bug(
         name="switchover-goes-on-acknowledging",
-        summary="In a switchover, the primary takes writes to the end, but hands over only the earlier ones.",
+        summary=(
+            "In a switchover, the primary keeps acknowledging new writes but does not send them to its "
+            "successor."
+        ),
         edits=(
             Edit("requests.py", "if role.handover:", "if core.stopping:"),
             Edit(
@@ -65,14 +68,17 @@ BUGS = (
     ),
     Bug(
         name="first-node-back-leads",
-        summary="A node that restarts and finds no other makes itself the primary, however old its data is.",
+        summary="A restarted node that cannot reach any other node becomes primary, even with stale data.",
         edits=_leads_alone("core.heard_of is None and not core.connected"),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
         needs=("kill",),
     ),
     Bug(
         name="half-made-copy-leads",
-        summary="A node with a new disk makes itself the primary if the primary dies during the copy.",
+        summary=(
+            "A node with a new disk makes itself the primary if the primary crashes while the node is "
+            "rebuilt."
+        ),
         edits=(
             Edit(
                 "election.py",

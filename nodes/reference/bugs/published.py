@@ -1,4 +1,4 @@
-"""Mistakes that other systems have made. Each bug links to the original report."""
+"""Planted bugs that imitate published bugs of other systems. Each one links to the original bug report."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
@@ -28,7 +28,7 @@ BUGS = (
         summary="The last primary resumes with a blank disk, and the replicas copy its empty log.",
         report="https://github.com/redis/redis/issues/2087",
         edits=(
-            Edit("election.py", 'return "waits for a primary that takes it in: its disk is new"', "pass"),
+            Edit("election.py", 'return "waits for a primary to admit it: its disk is new"', "pass"),
             Edit("election.py", "Failover.MANUAL and not", "Failover.MANUAL and core.may_vote and not"),
         ),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
@@ -61,7 +61,7 @@ BUGS = (
     ),
     Bug(
         name="snapshot-ahead-of-its-state",
-        summary="A snapshot is labelled with the commit index, though not all committed entries are applied.",
+        summary="A snapshot is labeled with the commit index, although not all committed entries are applied.",
         report="https://github.com/etcd-io/etcd/issues/13766",
         edits=(Edit("node.py", "core.state, core.applied)", "core.state, core.commit)"),),
         needs=("kill",),
@@ -75,7 +75,7 @@ BUGS = (
     ),
     Bug(
         name="files-in-the-order-of-their-text",
-        summary="The files of the log are read in the order of their names as text: 10 comes before 9.",
+        summary="Log files are read in alphabetical instead of numeric order, so 10 comes before 9.",
         report="https://github.com/sbtourist/Journal.IO/issues/15",
         edits=(Edit("wal.py", "{number:08}.log", "{number}.log"),),
         needs=("kill",),
@@ -108,7 +108,10 @@ BUGS = (
     ),
     Bug(
         name="flush-of-what-was-cut-counts",
-        summary="A flush that ends after the log was cut, and has grown again, is taken to cover the new entries.",
+        summary=(
+            "A flush that began before the log was truncated is assumed to cover the entries appended "
+            "afterward."
+        ),
         report="https://github.com/redpanda-data/redpanda/pull/3114",
         edits=(
             Edit(
@@ -117,7 +120,7 @@ BUGS = (
                 "if upto := min(upto, self.core.written):",
             ),
         ),
-        # An election that is over before the connections are given up, and clients that still wait afterwards.
+        # The election must finish before the connections time out, and clients must still be waiting afterward.
         where=Where(modes=(Mode.SYNC,), settings={"lease_ms": 250, "election_ms": 300, "timeout_ms": 2500}),
         needs=("slow-disk", "partition"),
     ),
@@ -130,8 +133,8 @@ BUGS = (
         needs=("partition", "kill"),
     ),
     Bug(
-        name="logs-compared-by-current_epoch-epochs",
-        summary="Voters compare logs by the epochs that their nodes have promised, not by their last entries.",
+        name="logs-compared-by-promised-epochs",
+        summary="Voters compare logs by the current epochs of their nodes instead of by their last entries.",
         report="https://issues.apache.org/jira/browse/ZOOKEEPER-4643",
         edits=(
             Edit("election.py", "log_epoch=end.epoch,", "log_epoch=self._core.meta.current_epoch,"),
@@ -153,7 +156,7 @@ BUGS = (
                 "        except CorruptDiskError:\n"
                 "            self.wal.reset(0)\n"
                 "            blank = KeyValueState(sessions=self._sessions)\n"
-                "            return Recovered(meta=self.meta_file.meta, state=blank)",
+                "            return RecoveredState(meta=self.meta_file.meta, state=blank)",
             ),
         ),
         where=Where(modes=_REPLICATED, settings={"snapshot_kb": 4, "retain_kb": 0}),

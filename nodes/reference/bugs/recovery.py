@@ -1,6 +1,7 @@
-"""Way 7: a node truncates its log, resumes applying it, or joins it to a snapshot at the wrong index.
+"""Planted bugs in log recovery and in the visibility of writes.
 
-Way 6: readers see a pending write, or an abandoned write comes back.
+- A node uses the wrong index when it truncates its log, resumes applying it, or combines it with a snapshot.
+- Readers see a write that is not yet acknowledged, or a failed write reappears.
 """
 
 from harness.api.contract import Mode
@@ -56,14 +57,14 @@ BUGS = (
     ),
     Bug(
         name="truncate-one-entry-too-few",
-        summary="A former primary that rejoins keeps the first entry in which its log differs from the new one's.",
+        summary="A former primary that rejoins keeps the first entry that conflicts with the new primary's log.",
         edits=(Edit("replica.py", "truncate(message.common", "truncate(message.common + 1"),),
         where=_REJOIN,
         needs=("partition", "kill"),
     ),
     Bug(
         name="divergent-suffix-kept",
-        summary="A former primary that rejoins keeps the entries in which its log differs from the new one's.",
+        summary="A former primary that rejoins keeps all entries that conflict with the new primary's log.",
         edits=(Edit("replica.py", "core.truncate(message.common, now)", "pass"),),
         where=_REJOIN,
         needs=("partition", "kill"),
@@ -90,7 +91,7 @@ BUGS = (
     ),
     Bug(
         name="skip-an-offset-after-reconnect",
-        summary="A replica that reconnects leaves out the next entry when it applies its log.",
+        summary="A replica that reconnects skips the next entry when it applies its log.",
         edits=(
             Edit(
                 "replica.py",
@@ -115,20 +116,20 @@ BUGS = (
     ),
     Bug(
         name="log-not-replayed",
-        summary="After a restart, the node takes its whole log as applied, but has only its snapshot's state.",
+        summary="A restarted node loads its snapshot but does not replay the log entries after it.",
         edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.last"),),
         needs=("kill",),
     ),
     Bug(
         name="snapshot-without-its-offset",
-        summary="After a restart, the log is applied from its beginning to a state that already has some of it.",
+        summary="A restarted node replays log entries that its snapshot already contains.",
         edits=(Edit("core.py", "self.commit = found.snapshot", "self.commit = found.log.base"),),
         where=Where(settings={**_OFTEN, "retain_kb": 2, "retries": False}),
         needs=("kill",),
     ),
     Bug(
         name="snapshot-claims-too-much",
-        summary="A snapshot is labelled with the end of the log, though its state is not that far.",
+        summary="A snapshot is labeled with the last index of the log, although not all entries are applied.",
         edits=(Edit("node.py", "core.state, core.applied)", "core.state, core.log.last)"),),
         where=Where(settings={**_OFTEN, "retain_kb": 0}),
         needs=("kill",),
@@ -165,7 +166,7 @@ BUGS = (
     ),
     Bug(
         name="reads-show-unacknowledged-writes",
-        summary="A read of the primary shows writes that still wait for their copies, with visibility on_ack.",
+        summary="Reads on the primary return unacknowledged writes, although visibility is on_ack.",
         edits=(Edit("primary.py", "if core.settings.visibility is Visibility.ON_APPLY:", "if True:"),),
         where=_PROTECTED,
         needs=("partition", "kill"),
@@ -196,7 +197,7 @@ BUGS = (
     ),
     Bug(
         name="new-primary-reads-too-early",
-        summary="A new primary answers reads before it has applied what its predecessor acknowledged.",
+        summary="A new primary answers reads before it has applied the previous primary's acknowledged writes.",
         edits=(Edit("requests.py", "if not role.is_current(now)", "if not role.holds_lease(now)"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.QUORUM), settings={"apply_delay_ms": 1000}),
         needs=("kill",),

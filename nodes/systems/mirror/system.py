@@ -274,10 +274,10 @@ class MirrorSystem(System):
 
     async def _exchange_proofs(self, connection: NodeConnection, address: Address) -> None:
         ask, nonce = partial(connection.ask, deadline=math.inf), secrets.token_hex(16)
-        ours, theirs = network.evidence_items(
+        ours, theirs = network.auth_proofs(
             self._secret, address, nonce, (await ask({"nonce": nonce})).get("nonce")
         )
-        network.require_evidence(await ask({"evidence": ours}), theirs)
+        network.require_proof(await ask({"evidence": ours}), theirs)
 
     async def _ask(
         self, node: str, op: str = "status", timeout_s: float = ANSWER_S, **more: bool

@@ -29,19 +29,19 @@ def compared() -> list[black_box.Comparison]:
 
 
 def test_the_judge_without_node_reports_never_forbids_a_permitted_loss(compared):
-    assert [(each.seed, each.accusations) for each in compared if each.accusations] == []
+    assert [(each.seed, each.false_positives) for each in compared if each.false_positives] == []
 
 
 @pytest.mark.parametrize("path", ONCE_ACCUSED, ids=lambda path: path.stem)
 def test_the_judge_without_node_reports_does_not_repeat_its_past_false_accusations(path):
-    assert [each.accusations for each in black_box.compare(scenario_file.load(path))] == [(), ()]
+    assert [each.false_positives for each in black_box.compare(scenario_file.load(path))] == [(), ()]
 
 
 def test_the_judge_without_node_reports_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
     lossy = [each for each in compared if each.named and each.losses]
     assert len(lossy) > 40
-    inconclusive_result = [each.seed for each in lossy if each.inconclusive_result]
-    assert len(inconclusive_result) <= len(lossy) / 10, inconclusive_result
+    seeds = [each.seed for each in lossy if each.is_inconclusive]
+    assert len(seeds) <= len(lossy) / 10, seeds
 
 
 def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observe(compared):

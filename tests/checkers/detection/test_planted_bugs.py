@@ -74,7 +74,7 @@ def test_an_early_acknowledgement_is_found_on_real_processes(tmp_path: Path) -> 
         TestCaseState.FLAKY,
         TestCaseState.INCONCLUSIVE,
     }
-    assert (result.accused, canary.runs, correct.runs) == (0, 2, 2)
+    assert (result.false_positives, canary.runs, correct.runs) == (0, 2, 2)
     test_cases = Path(result.directory, "test_cases")
     assert Path(result.directory, hunt.example.directory, "results.json").is_file()
     assert not any(test_cases.glob(f"{hunt.name}-seed-*")), "the rehearsals leave no files"

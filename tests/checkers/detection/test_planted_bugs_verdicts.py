@@ -66,7 +66,12 @@ def test_the_selftest_passes_if_all_bugs_are_found_and_the_correct_store_passes(
     tmp_path: Path, jobs: int
 ) -> None:
     result = selftest(tmp_path, stores(both_bugs_show), jobs=jobs, shrink=math.inf)
-    assert (result.verdict, result.found, result.accused, result.findings) == (Verdict.PASSED, 2, 0, ())
+    assert (result.verdict, result.found, result.false_positives, result.findings) == (
+        Verdict.PASSED,
+        2,
+        0,
+        (),
+    )
     assert [(each.name, each.seeds, each.checker, each.faults) for each in result.bugs] == [
         (ONE, 3, "durability", 0),
         (TWO, 3, "durability", 0),

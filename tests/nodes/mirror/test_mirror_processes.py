@@ -80,11 +80,11 @@ def test_an_impostor_can_neither_read_nor_relay_nor_reflect_the_proof(pair: Pair
             assert SECRET not in f"{nonce}{evidence}"
             with pytest.raises(ConnectionRefusedError, match="wrong secret"):
                 side.ask(evidence)
-            with pytest.raises(PermissionError, match="another secret"):
+            with pytest.raises(PermissionError, match="different secret"):
                 call.result(60)
 
 
-def test_slow_strangers_cannot_use_up_the_connections(tmp_path: Path) -> None:
+def test_slow_unauthenticated_clients_cannot_use_up_the_connections(tmp_path: Path) -> None:
     pair = Pair(tmp_path, lease_ms=600_000)  # no stranger times out
     with contextlib.ExitStack() as stack:
         stack.callback(pair.kill, WITNESS)
@@ -170,7 +170,7 @@ def test_a_flush_waits_for_the_peer_and_returns_after_its_repairs(tmp_path: Path
         (pair.files(B) / "log").write_text("garbage")
         flush = threads.submit(commit, log, b"two")
         wait_until(lambda: (pair.files(A) / "log").read_bytes() == b"one two", "the write")
-        pair.await_state(A, "primary (its peer is away or resynchronising)")
+        pair.await_state(A, "primary (its peer is unreachable or resynchronizing)")
         assert not flush.done()
         pair.start(B)
         flush.result(60)
@@ -292,8 +292,8 @@ def test_the_application_never_starts_in_the_bare_directory(tmp_path: Path) -> N
 def test_an_umount_just_before_the_start_keeps_the_application_from_running(tmp_path: Path) -> None:
     said: list[str] = []
     settings = Fake(mount=tmp_path, application=("touch", "log"), rules=Fake(heartbeat_s=0.1))
-    node = Fake(settings=settings, log=Fake(say=lambda _, text: said.append(text)))
-    keep_running(node, Fake(lasts=lambda: len(said) < 2), is_mounted=lambda: True)
+    node = Fake(settings=settings, log=Fake(write=lambda _, text: said.append(text)))
+    keep_running(node, Fake(is_active=lambda: len(said) < 2), is_mounted=lambda: True)
     assert (said, list(tmp_path.iterdir())) == (["started", "ended with status 1"], [])
 
 

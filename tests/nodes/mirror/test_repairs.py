@@ -151,7 +151,7 @@ def test_no_change_follows_a_link_in_any_part_of_its_path(tmp_path: Path, path: 
 def test_a_link_in_the_directory_is_refused_by_its_name(tmp_path: Path) -> None:
     made = directory(tmp_path)
     (tmp_path / "d" / "link").symlink_to("/etc")
-    with pytest.raises(OSError, match=r"can't be mirrored.*d/link"):
+    with pytest.raises(OSError, match=r"cannot be mirrored.*d/link"):
         made.entries()
 
 

@@ -1,4 +1,4 @@
-"""The pure core under crashes, cuts and late messages. A file is a set of numbers, and each write adds one."""
+"""Tests the failover logic under crashes, partitions and delays. A file is modeled as a set of numbers."""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from nodes.mirror.flush_rules import MirrorMode, PrimaryTerm, Rules
-from nodes.mirror.side import CopyState, Saved, Side, Stream, Witness, WitnessRequest
+from nodes.mirror.side import CopyState, SavedState, Side, Stream, Witness, WitnessRequest
 from tests.support.effort import size
 
 GARBAGE = -1
@@ -58,7 +58,7 @@ class Host:
     """A side's machine, and what its threads keep."""
 
     side: Side
-    saved: Saved = field(default_factory=Saved)
+    saved: SavedState = field(default_factory=SavedState)
     memory: set[int] = field(default_factory=set)
     disk: set[int] = field(default_factory=set)
     asked: tuple[WitnessRequest, float] | None = None
@@ -74,7 +74,7 @@ class World:
 
     def __init__(self, rules: Rules) -> None:
         self.rules, self.now_s, self.numbers = rules, 0.0, count()
-        self.hosts = {name: Host(Side(name, rules, Saved(), 0)) for name in "ab"}
+        self.hosts = {name: Host(Side(name, rules, SavedState(), 0)) for name in "ab"}
         self.witness = self.new_witness(None)
         self.held: set[str] = set()
         self.requests: list[tuple[WitnessRequest, float]] = []
@@ -93,11 +93,11 @@ class World:
             host = self.hosts[name]
             self.ask(name, host)
             if f"{name}>disk" not in self.held:
-                host.saved = host.side.wanted
+                host.saved = host.side.desired
                 host.side.saved(host.saved)
             self.lead(name, host, self.hosts[peer])
             self.follow(name, peer, host)
-            assert host.side.wanted.copy is not CopyState.OLD
+            assert host.side.desired.copy is not CopyState.OLD
         assert sum(host.side.term(self.now_s) is not None for host in self.hosts.values()) <= 1
 
     def ask(self, name: str, host: Host) -> None:
@@ -109,7 +109,7 @@ class World:
             self.replies.append((*each, self.witness.answer(each[0], self.now_s)))
         for request, asked_s, reply in self.replies if f"w>{name}" not in self.held else ():
             if host.asked and request is host.asked[0]:
-                host.side.hear(request, reply, asked_s=asked_s, now_s=self.now_s)
+                host.side.handle_reply(request, reply, asked_s=asked_s, now_s=self.now_s)
                 host.asked = None
         self.replies = self.replies[-20:]
 
@@ -144,12 +144,12 @@ class World:
             assert self.witness.record is None or not self.witness.record.in_sync
 
     def stream(self, name: str, host: Host, peer: Host, term: PrimaryTerm) -> None:
-        record = host.side.wanted.acted
+        record = host.side.desired.acted
         assert record is not None
         connects = host.link is None and f"{name}>{peer.side.name}" not in self.held
         if connects and (stream := peer.side.accept(record, self.now_s)):
             assert not peer.side.is_ahead_of(host.side.saved_mark), "no fault looks like a snapshot"
-            peer.side.hear_mark(host.side.saved_mark, self.now_s)
+            peer.side.receive_mark(host.side.saved_mark, self.now_s)
             host.link = peer.followed = Link(stream)
             if host.memory != peer.memory:
                 self.send(host, "repair", host.memory | {GARBAGE})
@@ -160,7 +160,7 @@ class World:
         link.down.append(("heartbeat", host.position, (self.now_s, host.side.saved_mark)))
         while link.up and f"{peer.side.name}>{name}" not in self.held:
             position, sent_s, mark = link.up.popleft()
-            host.side.hear_mark(mark, self.now_s)
+            host.side.receive_mark(mark, self.now_s)
             term.renew(sent_s, self.now_s)
             term.confirm(position)
             if term.wants_marker:
@@ -194,8 +194,10 @@ class World:
         while link.down and not link.flushing and f"{peer}>{name}" not in self.held:
             op, position, value = link.down[0]
             if op == "heartbeat":
-                side.hear_mark(value[1], self.now_s)
-                link.sent_s = value[0] if side.promise(link.stream.generation, self.now_s) else link.sent_s
+                side.receive_mark(value[1], self.now_s)
+                link.sent_s = (
+                    value[0] if side.renew_peer_lease(link.stream.generation, self.now_s) else link.sent_s
+                )
             elif op == "marker":
                 if not disk_works:
                     return
@@ -205,7 +207,7 @@ class World:
                 side.begin_repairs()
             elif op == "flush" and self.rules.mode is MirrorMode.SYNC and not disk_works:
                 return
-            if op != "heartbeat" and side.durable != side.wanted:
+            if op != "heartbeat" and side.durable != side.desired:
                 return
             link.down.popleft()
             if op == "repair":
@@ -220,7 +222,7 @@ class World:
 
     def restart(self, name: str, *, power: bool, wipe: bool) -> None:
         old = self.hosts[name]
-        saved = Saved() if wipe else old.saved.after_power_cut() if power else old.side.wanted
+        saved = SavedState() if wipe else old.saved.after_power_cut() if power else old.side.desired
         disk = set() if wipe else old.disk
         memory = set(disk) if power or wipe else old.memory
         on_disk = saved if power or wipe else old.saved
@@ -228,7 +230,7 @@ class World:
 
 
 class Faults(RuleBasedStateMachine):
-    """Each step strikes a fault, and then holds messages back. The world asserts the promises as it goes."""
+    """Each step injects a fault and then delays messages. The world asserts the guarantees throughout."""
 
     @initialize(rules=st.sampled_from(ALL_RULES))
     def start(self, rules: Rules) -> None:
@@ -237,7 +239,7 @@ class Faults(RuleBasedStateMachine):
         assert self.world.acknowledged
 
     @rule(fault=FAULTS, name=SIDES, held=HELD, ticks=TICKS)
-    def strike(self, fault: str, name: str, held: set[str], ticks: int) -> None:
+    def inject(self, fault: str, name: str, held: set[str], ticks: int) -> None:
         world, host = self.world, self.world.hosts[name]
         match fault:
             case "kill" | "power" | "wipe":

@@ -1,4 +1,4 @@
-"""The store's small client: what it says, and its exit codes."""
+"""Tests the output and the exit codes of the command-line client."""
 
 import asyncio
 from typing import Any
@@ -34,7 +34,7 @@ def test_an_unknown_node_is_a_mistake_that_lists_the_nodes(
     with pytest.raises(SystemExit) as exited:
         commands.main((*NODES, *args))
     assert exited.value.code == 64
-    assert capsys.readouterr().err.endswith("no node is called 'n9'; the nodes are n1, n2\n")
+    assert capsys.readouterr().err.endswith("unknown node 'n9'; the nodes are n1, n2\n")
 
 
 @pytest.mark.parametrize(
@@ -52,13 +52,13 @@ def test_the_exit_code_reflects_the_outcome_of_the_operation(
     [
         (
             {"epoch": 0, "role": "replica"},
-            "; the cluster is not bootstrapped yet: `acked system client bootstrap n1` does",
+            "; the cluster is not bootstrapped yet: run `acked system client bootstrap n1`",
         ),
         ({"epoch": 7, "role": "replica"}, "\n"),
         (RefusedError("no node could be reached"), "\n"),
     ],
 )
-def test_a_refusal_before_the_founding_says_what_to_do(
+def test_a_refusal_before_bootstrap_says_what_to_do(
     answers: dict[str, Any], status: Any, advice: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     answers |= {"put": RefusedError("n1: not the primary"), "status": status}

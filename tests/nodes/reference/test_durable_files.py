@@ -1,4 +1,4 @@
-"""The node's small files: what it must never forget, and its snapshots."""
+"""Tests the metadata file and the snapshot files of a node."""
 
 import itertools
 import json
@@ -172,7 +172,7 @@ def test_a_snapshot_that_could_not_be_written_whole_is_not_taken_for_one(
         with pytest.raises(OSError, match="No space"):
             storage.snapshot_rows([["value", "a", 1]])
     storage.snapshot_rows([["value", "b", 2]])  # there is room again, but a row is missing
-    with pytest.raises(OSError, match="given up"):
+    with pytest.raises(OSError, match="abandoned"):
         storage.finish_snapshot()
     assert not list(tmp_path.glob("snapshot*"))
     storage.begin_snapshot(5, [(101, 1, 5)])

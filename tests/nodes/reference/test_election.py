@@ -68,7 +68,7 @@ def test_a_vote_is_refused_while_the_primary_was_heard_recently() -> None:
     assert vote(lone, "n2", ask(502, (101, 1)), LATER + 700 * MS).granted
 
 
-def test_a_restarted_voter_does_not_know_whom_it_heard_just_now() -> None:
+def test_a_restarted_voter_assumes_that_it_has_just_granted_a_lease() -> None:
     lone = Lone("n1", 101, now=LATER)
     assert "start of its own process" in vote(lone, "n2", ask(502, (101, 1)), LATER + 600 * MS).reason
     assert vote(lone, "n2", ask(502, (101, 1)), LATER + 700 * MS).granted

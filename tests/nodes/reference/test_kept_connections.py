@@ -1,4 +1,4 @@
-"""Questions go over connections that stay, as long as those work."""
+"""Requests reuse a connection for as long as it works."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""What nodes say to each other survives the wire, and what is none of it is refused."""
+"""Messages between nodes survive encoding and decoding, and invalid input is rejected."""
 
 import itertools
 import json

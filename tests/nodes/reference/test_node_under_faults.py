@@ -1,4 +1,4 @@
-"""The store's core keeps its promises under random faults: many short runs in virtual time, by mode."""
+"""Tests the guarantees of each mode under random faults, with many short runs in virtual time."""
 
 import random
 
@@ -90,9 +90,9 @@ def run(seed: int, *, wipes: bool = False, power: bool = True, **cluster: object
 def lost_writes(world: World) -> list[object]:
     primary = world.primary()
     assert primary is not None
-    there = world.survivors(primary)
+    there = world.stored_values(primary)
     for name in world.data:
-        assert world.survivors(name) == there, "the nodes differ after recovery"
+        assert world.stored_values(name) == there, "the nodes differ after recovery"
     settings = world.settings[primary]
     if settings.mode is not Mode.ASYNC and settings.leased:
         for read in world.reads:
@@ -255,7 +255,9 @@ def test_a_lagging_node_promoted_by_force_brings_the_others_into_line() -> None:
         world.heal()
         world.until(world.recovered)
         assert world.primary() == "n3"
-        assert len(world.survivors("n1")) < len(world.acks), "nothing was cut: the test shows nothing"
+        assert len(world.stored_values("n1")) < len(world.acks), (
+            "nothing was truncated: the test shows nothing"
+        )
 
 
 def test_the_entry_that_opens_an_epoch_is_degraded_without_a_client() -> None:
@@ -320,7 +322,7 @@ def test_the_log_that_a_snapshot_replaces_holds_nothing_that_must_be_applied() -
             world.run(50 * MS)
             world.heal()
             world.until(world.recovered)
-            world.survivors(world.names[step // 6 % 3])
+            world.stored_values(world.names[step // 6 % 3])
     assert lost_writes(world) == []
 
 
@@ -336,7 +338,7 @@ def test_a_write_that_is_too_large_is_surely_refused() -> None:
     world.until(lambda: len(world.acks) == 1)
 
 
-def test_a_promotion_does_not_break_the_promise_to_a_living_primary() -> None:
+def test_a_promotion_respects_the_lease_of_a_running_primary() -> None:
     """The operator's word to step down is lost: the candidate waits until the primary's lease has ended."""
     for seed in range(20):
         world = World(seed, mode=Mode.QUORUM)
@@ -460,4 +462,4 @@ def test_a_new_disk_joins_under_load_while_the_others_wait_for_their_batch() -> 
         world.write("n1")
         world.run(50 * MS)
     assert world.status("n3")["member"]
-    assert world.survivors("n3") and not world.survivors("n2")
+    assert world.stored_values("n3") and not world.stored_values("n2")

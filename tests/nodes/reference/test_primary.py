@@ -1,4 +1,4 @@
-"""What a primary takes for a copy, how long it may acknowledge, and whom it lets join."""
+"""Tests which copies a primary counts, how long its lease lasts, and which nodes it admits."""
 
 from typing import Any
 
@@ -174,7 +174,7 @@ def test_without_a_lease_nothing_is_acknowledged_and_nothing_read() -> None:
     assert lone.answers()[4]["ok"] is False
 
 
-def test_a_primary_that_hears_of_a_later_epoch_steps_down_and_leaves_its_writes_in_doubt() -> None:
+def test_a_primary_that_hears_of_a_later_epoch_steps_down_and_leaves_pending_writes_unknown() -> None:
     lone, primary = serving(Mode.QUORUM, failover=Failover.MANUAL)
     write(lone)
     lone.hear("n3", beat_reply(201, NOW, primary.protection.record, identity="n3", current_epoch=302), NOW)

@@ -98,7 +98,7 @@ def test_a_flush_covers_the_entries_written_before_it_began() -> None:
 
 
 @pytest.mark.parametrize("under_way", [False, True])
-def test_a_divergent_end_is_cut_exactly_and_its_flush_says_nothing_of_what_follows(under_way: bool) -> None:
+def test_a_divergent_suffix_is_truncated_and_its_flush_does_not_cover_new_entries(under_way: bool) -> None:
     lone = Lone("n1", 101, 101, 101)
     lone.hear("n2", beat(202), NOW)
     (follow,) = lone.sent(ms.Follow)
@@ -174,7 +174,7 @@ def test_a_bounded_read_needs_a_recent_enough_echo_from_the_primary() -> None:
     assert read(lone, NOW + 2 * MS, bound_ms=301)["ok"] is False
 
 
-def test_a_flush_under_way_says_nothing_of_a_log_that_a_snapshot_replaces() -> None:
+def test_a_running_flush_does_not_cover_the_log_after_a_snapshot_is_installed() -> None:
     lone = Lone("n1", 101, 101)
     lone.hear("n2", beat(202), NOW)
     (follow,) = lone.sent(ms.Follow)
@@ -253,7 +253,7 @@ def new_disk() -> fx.Meta:
     ("lone", "reason"),
     [
         (Lone("n3", 101, mode=Mode.HYBRID), "waits for one of the pair: n1, n2"),
-        (Lone("n1", meta=new_disk()), "waits for a primary that takes it in: its disk is new"),
+        (Lone("n1", meta=new_disk()), "waits for a primary to admit it: its disk is new"),
         (Lone("n2", 101, failover=Failover.MANUAL), "waits for the last primary, or for an operator"),
     ],
 )

@@ -1,4 +1,4 @@
-"""What clients may ask for: anything that is JSON, and every answer is one."""
+"""A node answers every JSON request with JSON."""
 
 import json
 from typing import Any

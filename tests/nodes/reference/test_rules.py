@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from nodes.reference.rules import Ballot, Record, majority, obstacle, protected, protected_degraded
+from nodes.reference.rules import Ballot, Record, degraded_index, majority, obstacle, protected_index
 from nodes.reference.settings import Failover, Member, Mode, NodeSettings
 
 
@@ -46,7 +46,7 @@ def test_an_election_meets_every_set_of_holders(count: int, mode: Mode, k: int) 
             if primary not in holders:
                 continue
             confirmed = {name: 7 for name in holders if name != primary}
-            if protected(settings, primary, 7, confirmed) < 7:
+            if protected_index(settings, primary, 7, confirmed) < 7:
                 continue
             for heard in elections:
                 assert set(heard) & set(holders), f"{heard} would not know what {holders} hold"
@@ -66,8 +66,8 @@ def test_after_degrading_one_of_those_in_sync_must_be_heard() -> None:
     record = record_of(settings, in_sync=("n1",))
     assert "in sync" in str(obstacle(settings, ballots(("n2", "n3"), record)))
     assert obstacle(settings, ballots(("n1", "n3"), record)) is None
-    assert protected_degraded(("n1",), "n1", 9, {}) == 9
-    assert protected_degraded(("n1", "n2"), "n1", 9, {"n2": 4}) == 4
+    assert degraded_index(("n1",), "n1", 9, {}) == 9
+    assert degraded_index(("n1", "n2"), "n1", 9, {"n2": 4}) == 4
 
 
 def test_a_new_disk_has_no_vote_until_it_is_a_member_and_no_longer_joining() -> None:
@@ -117,7 +117,7 @@ def test_an_election_that_waits_for_the_last_primary_names_it() -> None:
     votes["n3"] = replace(votes["n3"], vouches=False)
     waits = obstacle(settings, votes) or ""
     assert waits.startswith("waits for n2, the last primary, or more logs: has n1, needs 2 of 3")
-    assert "n3 may have lost some with the power" in waits
+    assert "n3 may have lost entries in a power cut" in waits
 
 
 def test_the_newest_record_counts() -> None:

@@ -134,7 +134,7 @@ def test_garbage_on_the_port_closes_the_connection_and_harms_no_node(nodes: Call
         assert (await client.ask({"op": "get", "key": "k"}))["value"] == nested(98), "what is allowed is kept"
         await client.close()
         assert cluster.processes["n1"].poll() is None
-        assert cluster.errors("n1").count("cut off") == len(NONSENSE)
+        assert cluster.errors("n1").count("disconnected") == len(NONSENSE)
 
     asyncio.run(main())
 
@@ -163,7 +163,7 @@ def test_a_member_that_sends_garbage_is_disconnected(nodes: Callable[..., Nodes]
                 raw.sendall(nonsense)
                 while raw.recv(10_000):
                     pass
-        assert cluster.errors("n3").count("cut off n1") == 3
+        assert cluster.errors("n3").count("disconnected n1") == 3
 
     async def connects(address: tuple[str, int]) -> bool:
         try:
@@ -268,7 +268,7 @@ def test_an_address_in_use_is_reported_with_exit_code_69(nodes: Callable[..., No
     cluster = nodes(1)
     with socket.create_server(cluster.addresses["n1"]):
         assert cluster.start("n1").wait(timeout=20) == 69
-    assert "can't listen" in cluster.errors("n1")
+    assert "cannot listen" in cluster.errors("n1")
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ def settings(**changes: Any) -> NodeSettings:
     return NodeSettings(**{"name": "n1", "members": MEMBERS, **changes})
 
 
-def test_a_lease_is_shorter_than_the_election_time_out() -> None:
+def test_a_lease_is_shorter_than_the_election_timeout() -> None:
     with pytest.raises(ValueError, match="the lease must be shorter"):
         settings(lease_ns=800 * MS, election_ns=800 * MS)
 

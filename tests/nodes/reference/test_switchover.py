@@ -29,7 +29,7 @@ def switch_over(world: World, to: Any) -> dict[str, Any]:
 def lost(world: World) -> set[int]:
     world.heal()
     world.until(world.recovered)
-    return {ack.value for ack in world.acks} - world.survivors("n2")
+    return {ack.value for ack in world.acks} - world.stored_values("n2")
 
 
 @pytest.mark.parametrize("failover", [Failover.AUTOMATIC, Failover.MANUAL])
@@ -56,7 +56,7 @@ def test_a_switchover_to_an_absent_node_is_called_off_and_writes_go_on() -> None
 
 @pytest.mark.parametrize("to", ["n1", "n3", "n9", None, []])
 def test_only_a_replica_that_may_lead_can_take_over(to: Any) -> None:
-    assert "no replica that may lead" in switch_over(busy_world(mode=Mode.HYBRID), to)["error"]
+    assert "not a replica that can become primary" in switch_over(busy_world(mode=Mode.HYBRID), to)["error"]
 
 
 @pytest.mark.parametrize("clean", [True, False])

@@ -73,20 +73,22 @@ def test_unusual_json_is_decoded_the_same_with_and_without_msgspec(data: bytes) 
 
 @given(value=OWN)
 def test_node_messages_are_encoded_the_same_with_and_without_msgspec(value: Any) -> None:
-    assert wire.own_json(value) == wire.to_json(value) == json.dumps(value, separators=(",", ":")).encode()
+    assert (
+        wire.to_json_fast(value) == wire.to_json(value) == json.dumps(value, separators=(",", ":")).encode()
+    )
 
 
 @given(value=VALUES)
 def test_encoded_values_decode_again(value: Any) -> None:
     assert read(wire.to_json(value)) == repr(value)
-    assert read(wire.own_json(value)) == read_by_json_alone(wire.own_json(value)) == repr(value)
+    assert read(wire.to_json_fast(value)) == read_by_json_alone(wire.to_json_fast(value)) == repr(value)
 
 
 @given(value=VALUES)
 def test_decoded_values_can_be_encoded_without_msgspec(value: Any) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(wire, "_fast_encode", None)
-        assert read(wire.own_json(value)) == repr(value)
+        assert read(wire.to_json_fast(value)) == repr(value)
 
 
 @pytest.mark.parametrize("in_c", [True, False])

@@ -1,4 +1,4 @@
-"""What a machine remembers until it loses its power, and whom it believes."""
+"""Tests the markers that survive a process crash but not a power cut."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The log on disk keeps what was durable, cuts a torn tail, and refuses damage."""
+"""The log on disk keeps durable entries, removes a torn tail, and detects damage."""
 
 import errno
 import os
@@ -55,7 +55,7 @@ def test_entries_survive_over_several_segments(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("torn_bytes", [1, 7, 20, 60])
-def test_a_torn_tail_that_was_never_durable_is_cut(tmp_path: Path, torn_bytes: int) -> None:
+def test_a_torn_tail_that_was_never_durable_is_removed(tmp_path: Path, torn_bytes: int) -> None:
     wal = opened(tmp_path)
     durably(wal, frames(1, 5))
     wal.write(frames(6, 3))
@@ -123,7 +123,7 @@ def test_zeros_in_the_middle_of_the_log_are_not_taken_for_its_end(tmp_path: Path
         opened(tmp_path)
 
 
-def test_zeros_in_an_older_segment_do_not_bring_back_what_was_cut_off(tmp_path: Path) -> None:
+def test_zeros_in_an_older_segment_do_not_bring_back_truncated_entries(tmp_path: Path) -> None:
     wal = opened(tmp_path)
     durably(wal, frames(1, 5, epoch=1))
     wal.truncate(4, frames(5, 1, epoch=1))
@@ -174,7 +174,7 @@ def test_entries_behind_a_torn_write_do_not_come_back(tmp_path: Path) -> None:
     assert opened(tmp_path).found.frames[5:] == list(frames(6, 1, epoch=202, size=40))
 
 
-def test_a_gap_between_sound_entries_is_refused(tmp_path: Path) -> None:
+def test_a_gap_between_intact_entries_is_refused(tmp_path: Path) -> None:
     wal = opened(tmp_path)
     durably(wal, frames(1, 3))
     durably(wal, frames(5, 2))
@@ -250,7 +250,7 @@ class Hintless(HostFiles):
 
 
 @pytest.mark.parametrize("why", [errno.ENOSPC, errno.EIO])
-def test_only_a_full_disk_excuses_a_failure_to_write_the_hint(tmp_path: Path, why: int) -> None:
+def test_a_failure_to_write_the_hint_is_ignored_only_on_a_full_disk(tmp_path: Path, why: int) -> None:
     wal = Wal(tmp_path / "log", segment_bytes=SEGMENT, files=Hintless(why))
     wal.write(frames(1, 3))
     os.fdatasync(wal.descriptor)

@@ -74,7 +74,7 @@ def test_fuzzing_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
         f"--results={tmp_path}/runs",
     ]
     result = json.loads(subprocess.check_output(argv, cwd=Path(__file__).parents[3]))
-    assert (result["found"], result["accused"]) == (1, 0)
+    assert (result["found"], result["false_positives"]) == (1, 0)
 
 
 @pytest.mark.parametrize("name", BUGS)

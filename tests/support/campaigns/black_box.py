@@ -1,10 +1,10 @@
-"""Judges simulated runs twice, and prints the tables of docs/explanation/verdicts.md.
+"""Compares black-box analysis of simulated runs with the ground truth, for docs/explanation/verdicts.md.
 
     python -m tests.support.campaigns.black_box RUNS [FIRST_SEED]
 
-The *truth* judges with the nodes' reports, whose copies on disk come from the simulated disks. The *blind* judge
-gets only what the adapter of a real database gives: a history without log positions, samples of the roles, the
-evidence of faults, and the final reads.
+Each run is checked twice. The ground truth uses node events, in which the copies on disk come from the simulated
+disks. The black-box analysis gets only what the adapter of a real database provides: a history without log
+positions, samples of the roles, the evidence of faults, and the final reads.
 """
 
 import sys
@@ -43,8 +43,8 @@ SPAN_S = 6.0
 def scenario(seed: int) -> Scenario:
     """Return the scenario of a seed. Even seeds run the correct store, and odd seeds take turns with the bugs.
 
-    The search's own plans seldom lose a write of a synchronous mode. So most scenarios also get an accident.
-    All get a stall of flushes. Half of the runs of the correct store end with a power cut, if they have recovered.
+    Generated fault plans seldom lose a write in a synchronous mode, so most scenarios also get the steps of
+    `_accident`. All get a flush stall. Half of the correct store's runs end with a power cut after recovery.
     """
     draws = Draws(derive(seed, "blind"))
     fuzz_target = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else FuzzTarget()
@@ -64,7 +64,7 @@ def _stall(draws: Draws) -> FaultStep:
 
 
 def _accident(draws: Draws) -> list[FaultStep]:
-    """Draw a cut, then the end of the primary and perhaps of a holder, and perhaps an operator's promotion."""
+    """Generate a partition, then a crash of the primary and perhaps a replica, and perhaps a forced promotion."""
     at_s = round(0.3 + 2.5 * draws.unit(), 3)
     end_s = round(at_s + draws.choice((0.2, 0.5, 1.5)), 3)
     shape = draws.choice(("isolated", "isolated", "primary-isolated"))
@@ -108,7 +108,7 @@ def simulate(generated: Scenario) -> RecordedRun:
 
 
 def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:
-    """Return a run without reports and log positions. Unless `named`, no reply to a write names its node."""
+    """Return a run without node events and log positions. Unless `named`, write replies also omit their node."""
     history = without_positions(run.history)
     if not named:
         history = History.of(replace(op, node=None) if run.workload.writes(op) else op for op in history)
@@ -116,34 +116,33 @@ def blinded(run: RecordedRun, *, named: bool) -> RecordedRun:
 
 
 class Comparison(Struct, frozen=True, kw_only=True):
-    """Both judgements of one run.
-
-    `losses` counts the lost writes by their true status, their blind status, and their true breach or permit.
-    `short` counts the writes with too few copies by the truth, and `found` those of them that the blind judge
-    finds. `accusations` are blind findings that the truth contradicts, and all against the correct store.
-    """
+    """The differences between the ground truth and the black-box analysis of one run."""
 
     seed: int
     named: bool
     losses: Counter[tuple[LossStatus, LossStatus, str]]
+    """The number of lost writes by true status, black-box status, and true violation or permitted cause."""
     short: int
+    """The number of writes that truly had too few copies."""
     found: int
-    accusations: tuple[str, ...]
+    """How many of the `short` writes the black-box analysis finds."""
+    false_positives: tuple[str, ...]
+    """The black-box findings that contradict the ground truth, and all findings against the correct store."""
 
     @property
-    def inconclusive_result(self) -> bool:
-        """Whether the blind judge calls the run's losses inconclusive."""
+    def is_inconclusive(self) -> bool:
+        """Whether the black-box analysis of the run's losses is inconclusive."""
         blind = {status for _, status, _ in self.losses}
         return LossStatus.UNPROVED in blind and LossStatus.FORBIDDEN not in blind
 
     @property
     def missed(self) -> set[str]:
-        """The breaches that the blind judge permits."""
+        """The violations that the black-box analysis treats as permitted."""
         return {how for *both, how in self.losses if both == [LossStatus.FORBIDDEN, LossStatus.PERMITTED]}
 
 
 def compare(generated: Scenario) -> list[Comparison]:
-    """Judge a run write by write: by the truth, and blind with and without names in the replies."""
+    """Compare each lost write's true status with its black-box status, with and without node names in replies."""
     run, seed = simulate(generated), generated.seed
     # The truth must not rest on the evidence of stalls, or it could never contradict that evidence.
     plain = [
@@ -160,19 +159,19 @@ def compare(generated: Scenario) -> list[Comparison]:
             (truth[lost.write.row], lost.classification) for lost in LossClassifier(blind).classify(rows)
         ]
         short = count_copies(blind).short
-        accusations = {
+        false_positives = {
             own.reason
             for true, own in pairs
             if (true.status, own.status) == (LossStatus.PERMITTED, LossStatus.FORBIDDEN)
         }
-        # With a cut in one direction, a bug may acknowledge copies that exist but were never confirmed.
+        # In a one-way partition, a bug may acknowledge copies that exist but were never confirmed.
         unconfirmed = seed % 2 and any("one-way" in each.detail for each in run.injections)
         if (short & ~copies.short & ~copies.unproved).any() and not unconfirmed:
-            accusations.add("too few copies")
+            false_positives.add("too few copies")
         if rows and named and not seed % 2:
-            accusations.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
+            false_positives.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
             checks = checking.judge_run(blind.run, (), ())
-            accusations.update(each.summary for each in checks if each.verdict is Verdict.FAILED)
+            false_positives.update(each.summary for each in checks if each.verdict is Verdict.FAILED)
         compared.append(
             Comparison(
                 seed=seed,
@@ -180,7 +179,7 @@ def compare(generated: Scenario) -> list[Comparison]:
                 losses=Counter((true.status, own.status, true.how) for true, own in pairs),
                 short=int(copies.short.sum()),
                 found=int((short & copies.short).sum()),
-                accusations=tuple(sorted(accusations)),
+                false_positives=tuple(sorted(false_positives)),
             )
         )
     return compared
@@ -188,51 +187,54 @@ def compare(generated: Scenario) -> list[Comparison]:
 
 def tables(compared: Sequence[Comparison]) -> Iterator[str]:
     """Yield the lines of the tables in Markdown."""
-    yield "| node is named | runs | with losses | undecided | lost writes | undecided | missed | accused |"
+    yield (
+        "| node is named | runs | with losses | inconclusive | lost writes | inconclusive | missed "
+        "| false positives |"
+    )
     yield "| --- " * 8 + "|"
     for named in (True, False):
         yield _row("yes" if named else "no", [each for each in compared if each.named == named])
     some = [each for each in compared if each.named]
-    yield "\n| breach | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
-    for breach in ViolationKind:
-        if true := [each for each in some if any(how == breach for _, _, how in each.losses)]:
-            seeds = [str(each.seed) for each in true if breach in each.missed]
-            yield f"| `{breach}` | {len(true)} | {len(seeds)} | {', '.join(seeds[:3])} |"
+    yield "\n| violation | runs | runs with a missed write | seeds |\n| --- | --- | --- | --- |"
+    for violation in ViolationKind:
+        if true := [each for each in some if any(how == violation for _, _, how in each.losses)]:
+            seeds = [str(each.seed) for each in true if violation in each.missed]
+            yield f"| `{violation}` | {len(true)} | {len(seeds)} | {', '.join(seeds[:3])} |"
     found, short = (
         sum(map(bool, counts)) for counts in zip(*((each.found, each.short) for each in some), strict=True)
     )
-    yield f"\nToo few copies, with or without a loss: in {short} runs. The blind judge finds {found} of these."
-    yield from (f"seed {each.seed}: FALSE: {text}" for each in compared for text in each.accusations)
+    yield f"\nToo few copies, with or without a loss: in {short} runs. Black-box analysis finds {found} of these."
+    yield from (f"seed {each.seed}: FALSE: {text}" for each in compared for text in each.false_positives)
 
 
 def _row(title: str, compared: Sequence[Comparison]) -> str:
     lossy = [each for each in compared if each.losses]
-    inconclusive_result, writes = sum(each.inconclusive_result for each in lossy), Counter[str]()
+    inconclusive, writes = sum(each.is_inconclusive for each in lossy), Counter[str]()
     for each in lossy:
         for (true, own, _), count in each.losses.items():
             if LossStatus.UNPROVED in (true, own):
-                writes["undecided"] += count
+                writes["inconclusive"] += count
             else:
                 writes["same" if true is own else "missed" if own is LossStatus.PERMITTED else "false"] += (
                     count
                 )
-    test_cases = (
+    counts = (
         len(compared),
         len(lossy),
-        f"{inconclusive_result} ({inconclusive_result / max(1, len(lossy)):.0%})",
+        f"{inconclusive} ({inconclusive / max(1, len(lossy)):.0%})",
         writes.total(),
     )
-    kinds = (writes[kind] for kind in ("undecided", "missed", "false"))
-    return f"| {title} | {' | '.join(map(str, (*test_cases, *kinds)))} |"
+    kinds = (writes[kind] for kind in ("inconclusive", "missed", "false"))
+    return f"| {title} | {' | '.join(map(str, (*counts, *kinds)))} |"
 
 
 def main(count: str, first: str = "0") -> int:
-    """Compare `count` seeds on all cores. Return 1 if the blind judge made a false accusation."""
+    """Compare `count` seeds on all cores. Return 1 if the black-box analysis had a false positive."""
     with ProcessPoolExecutor() as pool:
         seeds = range(int(first), int(first) + int(count))
         compared = [each for both in pool.map(compare, map(scenario, seeds), chunksize=10) for each in both]
     print(*tables(compared), sep="\n")
-    return int(any(each.accusations for each in compared))
+    return int(any(each.false_positives for each in compared))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
-"""Measures how well the keys of causes group the findings of each planted bug, and prints a Markdown table.
+"""Measures how well the findings of each planted bug are grouped under one cause, and prints a Markdown table.
 
     python -m tests.support.campaigns.grouping DIRECTORY [BUG ...]
 
-The failed runs stay in DIRECTORY. A later call only judges them again, so a change of the keys is cheap to
-measure.
+The failed runs are kept in DIRECTORY. A later call only analyzes them again, so the effect of a change to the
+grouping is quick to measure.
 """
 
 import shutil
@@ -35,7 +35,7 @@ Runs = Sequence[Sequence[RootCause]]
 
 
 def failed_runs(bug: str, directory: Path, runs: int = RUNS) -> Runs:
-    """Return the failed causes of each run in `directory`/`bug`. Search for such runs if that directory is missing."""
+    """Return the causes of each failed run in `directory`/`bug`. If that directory is missing, fuzz to fill it."""
     if not (directory / bug).exists():
         search, unfinished = (
             Search(target.planted(target.of(bug)), first=1, limit=SEEDS),

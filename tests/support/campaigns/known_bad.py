@@ -1,7 +1,7 @@
 """Run each fault scenario of the matrix against the known-bad configurations of a system.
 
-Each configuration runs as the test case that `acked verify` would run. If it passes, its scenario can pass without
-testing anything, and the exit code is 1. The other codes are those of `acked`.
+Each configuration runs as the test case that `acked verify` would run. If it passes, the scenario cannot detect
+the problem that it is meant to test, and the exit code is 1. The other exit codes are those of `acked`.
 """
 
 from collections import Counter
@@ -32,11 +32,11 @@ from tests.support.campaigns.provoked_run import ProvokedRun
 
 COLUMNS = ("fault_scenario", "control", "caught", "inconclusive", "ticked")
 
-_WORDS = {TestCaseState.PASSING: "caught", TestCaseState.FAILING: "got a tick"}
+_WORDS = {TestCaseState.PASSING: "caught", TestCaseState.FAILING: "wrongly passed"}
 
 
 class ControlOutcome(TestCaseResult, frozen=True, kw_only=True):
-    """How the runs of a control came out. Those that were skipped or ended in an error are in no count."""
+    """The results of one known-bad configuration. Runs that were skipped or ended in an error are not counted."""
 
     fault_scenario: str
     control: str
@@ -46,13 +46,13 @@ class ControlOutcome(TestCaseResult, frozen=True, kw_only=True):
 
 
 class ControlsResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a system's controls. It passes if each of their runs was caught."""
+    """The result for all known-bad configurations of a system. It passes if every run detected the problem."""
 
     test_cases: tuple[ControlOutcome, ...]
 
 
 class ControlRuns(ListedRuns[ProvokedRun]):
-    """Runs the controls of the plan's system and failures, `repeat` times each. Raises UsageError."""
+    """Runs the known-bad configurations for the plan's system and scenarios `repeat` times. Raises UsageError."""
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = (), *, repeat: int = 1) -> None:
         declared = BY_SYSTEM.get(plan.system)
@@ -73,7 +73,7 @@ class ControlRuns(ListedRuns[ProvokedRun]):
         )
 
     def conclude(self, batch: Batch) -> ControlsResult:
-        """Judge Acked: it fails if a control got a tick."""
+        """Return the result of the campaign, which fails if a known-bad configuration passed."""
         runs = by_test_case(batch.runs)
         test_cases = [self._outcome(name, runs[name]) for name in self._controls]
         result = conclusion.conclude_batch(batch, test_cases)
@@ -146,7 +146,7 @@ def _plan_run(name: str, control: KnownBad, plan: Plan, changes: Sequence[Overri
 
 
 def _state(control: KnownBad, run: RunSummary) -> TestCaseState:
-    """Return PASSING if the control was caught, and FAILING for a tick. Another violation is neither."""
+    """Return PASSING if the expected problem was detected, and FAILING if the run passed."""
     if run.lost if control.loses else run.verdict is Verdict.FAILED:
         return TestCaseState.PASSING
     if run.skipped and run.applies:

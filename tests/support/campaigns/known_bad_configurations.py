@@ -1,6 +1,6 @@
 """The known-bad configurations of all fault scenarios: modes and planted bugs of the store, and weakened servers.
 
-A real server is listed only if a mode or a setting makes it fail. Of several, we chose the quickest.
+A real server is listed only if a mode or a setting makes it fail. If several servers do, the fastest is listed.
 """
 
 from collections.abc import Mapping

@@ -38,7 +38,7 @@ CANARY: Final = "canary"
 CORRECT: Final = "correct-store"
 
 HOPELESS: Final = 20
-"""A hunt gives up when this many runs from its start have all ended in an error."""
+"""The search for a bug is abandoned if this many initial runs all end in an error."""
 
 CANARY_SEEDS: Final = 40
 REAL_CANARY_SEEDS: Final = 12
@@ -72,10 +72,10 @@ _COLUMNS = ("bug", "found by", "seeds", "seconds", "faults", "operations")
 
 
 class Hunt(TestCaseResult, frozen=True, kw_only=True):
-    """The hunt for one bug. `checker` found it after `seeds` seeds, or is None.
+    """The result of the search for one bug. `checker` found it after `seeds` seeds, or is None.
 
-    The harness failed in `errors` runs. `faults` and `operations` give the size of the counterexample. A skipped
-    hunt `needs` a fault that the machines lack.
+    The harness failed in `errors` runs. `faults` and `operations` give the size of the counterexample. If the
+    search was skipped, `needs` names the fault that the backend lacks.
     """
 
     checker: str | None = None
@@ -89,14 +89,14 @@ class Hunt(TestCaseResult, frozen=True, kw_only=True):
 class SelfTest(BatchResult, frozen=True, kw_only=True):
     """The result of a self-test, which had to find `needed` of the `bugs`.
 
-    The other test cases are the canary and the correct store. `accused` of their runs were failed.
+    The other test cases are the canary and the correct store. `false_positives` counts their failed runs.
     """
 
     backend: str
     blind: tuple[str, ...]
     needed: int
     found: int
-    accused: int
+    false_positives: int
     bugs: tuple[Hunt, ...]
 
 
@@ -104,7 +104,7 @@ class SelfTestPlan(Struct, frozen=True, kw_only=True):
     """The limits of a self-test, in which every search starts at the seed `first`.
 
     Each bug gets `time_s` and `bug_seeds`, the canary `canary` seeds, and the correct store `silence` seeds. The
-    time is a sum over the runs, so neither shrinking nor a resume changes what a hunt gets.
+    time is summed over the runs, so neither shrinking nor resuming changes how long a bug is searched for.
 
     The test must find `share` of the bugs. It ignores the checkers in `blind`, which shows whether a bug depends
     on one checker. With `bugs_only`, the canary and the correct store do not run.
@@ -186,7 +186,7 @@ class SelfTesting:
         return None
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Learn how a run ended. A violation that only blinded checkers see becomes inconclusive."""
+        """Record the result of a run. A violation that only ignored checkers report becomes inconclusive."""
         search, summary = self._searches[planned.test_case], entry.summary
         if summary.verdict is Verdict.FAILED and self._plan.blind and not self._checker(entry):
             entry = replace(entry, summary=replace(summary, verdict=Verdict.INCONCLUSIVE, causes=()))
@@ -199,17 +199,20 @@ class SelfTesting:
         return search.source.take(planned, entry)
 
     def conclude(self, batch: Batch) -> SelfTest:
-        """Judge Acked. It fails if it accuses the correct store, or if it misses more bugs than it may."""
+        """Return the result, which fails if there is a false positive or too few bugs are found."""
         plan, runs = self._plan, by_test_case(batch.runs)
         hunts = [self._hunt(bug, runs[bug.name], batch) for bug in self._bugs]
         controls = [self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches]
         wanted = sum(hunt.state is not TestCaseState.SKIPPED for hunt in hunts)
         needed = max(1, math.ceil(plan.share * wanted))
         found = sum(hunt.state is TestCaseState.PASSING for hunt in hunts)
-        accused = sum(
+        false_positives = sum(
             run.summary.verdict is Verdict.FAILED for name in (CANARY, CORRECT) for run in runs[name]
         )
-        silence = f"{plural(accused, 'accusation')} in {plural(sum(each.runs for each in controls), 'run')}"
+        silence = (
+            f"{plural(false_positives, 'false positive')} in "
+            f"{plural(sum(each.runs for each in controls), 'run')}"
+        )
         result = conclusion.conclude_batch(batch, [*hunts, *controls])
         result = replace(
             result,
@@ -231,7 +234,7 @@ class SelfTesting:
             blind=plan.blind,
             needed=needed,
             found=found,
-            accused=accused,
+            false_positives=false_positives,
             bugs=tuple(hunts),
         )
 

@@ -1,4 +1,4 @@
-"""The planned run of the suites that test Acked itself."""
+"""A planned run in which a violation is expected, for the campaigns that test Acked itself."""
 
 from msgspec.structs import replace
 

@@ -5,7 +5,7 @@ real runs and supplies their scenarios:
 
 - A failed scenario is *rehearsed*: simulated a few more times with other seeds. Real machines have less exact
   timing, so they would miss a violation that depends on one millisecond.
-- The scenarios that were failed most often run first on real machines, once for each violation.
+- The scenarios that failed most often run first on real machines, once for each violation.
 - If the violations that some checkers report keep failing to recur on real machines, fewer of them get a real run.
   That leaves time for the violations that other checkers report.
 - An occasional scenario without a violation also runs, because real machines may show what simulation misses.

@@ -1,9 +1,10 @@
 """Reproduce the known issues of real databases.
 
-A CASE is a row number of the track record, a system, a name or a pattern; the default is all cases. --system keeps
-only the cases of that system. Each case runs until it gives its documented result or has used its tries.
+A CASE selects known issues by row number in the track record, system, name or pattern; the default is all of them.
+--system keeps only the issues of that system. Each issue is retried until it gives its documented result or
+reaches its retry limit.
 
-The exit code is 0 if every case gave its documented result, and 1 if a case did not. The other codes are those of
+The exit code is 0 if every issue gave its documented result, and 1 otherwise. The other codes are those of
 `acked`.
 """
 
@@ -55,7 +56,7 @@ _GUARANTEES = {None: "contract", Guarantee.NO_LOSS: "no loss", Guarantee.READS_L
 
 
 class KnownIssueScenario(Struct, frozen=True, kw_only=True):
-    """A row of the track record. Only an open case may lack a scenario."""
+    """A row of the track record. Only an open issue may lack a scenario."""
 
     name: str
     known: KnownIssue
@@ -63,22 +64,22 @@ class KnownIssueScenario(Struct, frozen=True, kw_only=True):
 
 
 class KnownIssueOutcome(TestCaseResult, frozen=True, kw_only=True):
-    """How a case came out. It passes if it was as documented. `row` has the `COLUMNS`."""
+    """The result for one known issue, which passes if it was reproduced as documented. `row` has the `COLUMNS`."""
 
     row: Mapping[str, str]
 
 
 class TrackRecord(BatchResult, frozen=True, kw_only=True):
-    """The result of a calibration."""
+    """The result of reproducing the known issues."""
 
     test_cases: tuple[KnownIssueOutcome, ...]
     repeat: int
 
 
-class Calibration:
-    """The runs that `repeat` repetitions of the cases need.
+class TrackRecordRuns:
+    """Plans the runs that reproduce each known issue `repeat` times.
 
-    A repetition tries one seed after the other, until a run is as expected or the case's `tries` are used up.
+    A repetition tries successive seeds until a run has the expected result or the issue's `tries` are used up.
     """
 
     def __init__(self, known_issues: Iterable[KnownIssueScenario], *, repeat: int) -> None:
@@ -101,7 +102,7 @@ class Calibration:
         return entry
 
     def conclude(self, batch: Batch) -> TrackRecord:
-        """Judge Acked: it fails if a case came out otherwise than documented. Open cases do not count."""
+        """Return the result, which fails if an issue was not reproduced. Open issues are ignored."""
         # A resumed batch that ends early has not asked for all runs of its journal.
         self._runs |= {run.summary.name: run for run in batch.runs if not run.summary.interrupted}
         test_cases = [self._outcome(known_issue) for known_issue in self._known_issues]
@@ -207,7 +208,7 @@ def command(
         )
         if not chosen:
             raise UsageError(f"--system {batch.system}: none of these cases has that system")
-    suite = Calibration(chosen, repeat=repeat)
+    suite = TrackRecordRuns(chosen, repeat=repeat)
     if install:
         require_host((each.backend for each in suite.scenarios), batch.results)
         pins = {
@@ -254,9 +255,9 @@ def shown_by(known: KnownIssue, result: RunSummary) -> bool:
 
 
 def contradicted_by(known: KnownIssue, result: RunSummary) -> bool:
-    """Return whether a run shows harm that the case rules out. No further try can make up for that."""
-    accused = result.verdict is Verdict.FAILED and known.verdict is not Verdict.FAILED
-    return accused or (known.loses is False and bool(result.lost))
+    """Return whether a run has a violation or loss that the known issue rules out. A retry cannot undo this."""
+    unexpected = result.verdict is Verdict.FAILED and known.verdict is not Verdict.FAILED
+    return unexpected or (known.loses is False and bool(result.lost))
 
 
 def _matches(path: Path, word: str) -> bool:
@@ -271,9 +272,9 @@ def _agreement(known_issue: KnownIssueScenario, tries: Sequence[JournalEntry]) -
         return TestCaseState.SKIPPED
     if shown_by(known_issue.known, last):
         return TestCaseState.PASSING
-    inconclusive_result = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
-    if inconclusive_result and not contradicted_by(known_issue.known, last):
-        return TestCaseState.of(merge(inconclusive_result))
+    unclear = {run.summary.verdict for run in tries} & {Verdict.INCONCLUSIVE, Verdict.ERROR}
+    if unclear and not contradicted_by(known_issue.known, last):
+        return TestCaseState.of(merge(unclear))
     return TestCaseState.FAILING
 
 

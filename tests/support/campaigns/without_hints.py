@@ -2,8 +2,8 @@
 
     python -m tests.support.campaigns.without_hints DIRECTORY [CASE ...]
 
-`acked verify` gets only the system, the mode, the number of nodes and the settings of a case. If that loses no
-write, `acked fuzz` gets them for three minutes. The runs stay in DIRECTORY, and a later call goes on with them.
+`acked verify` gets only the system, mode, number of nodes and settings of a known issue. If no write is lost,
+`acked fuzz` runs with the same input for three minutes. A later call resumes from the runs in DIRECTORY.
 """
 
 import json
@@ -20,7 +20,7 @@ from tests.support.campaigns import track_record
 from tests.support.campaigns.track_record import KnownIssueScenario
 
 LOSING = ("05a", "06a", "08c", "10a", "12a", "13b", "14b", "16a", "17a", "24a")
-"""These were named before the first measurement."""
+"""These known issues were chosen before the first measurement, to avoid selection bias."""
 SAFE = ("05b", "12b", "15b", "18a")
 
 
@@ -53,7 +53,7 @@ def _ask(known_issue: KnownIssueScenario, directory: Path, command: str, *option
 
 def main(directory: Path, wanted: Sequence[str]) -> None:
     """Print the table."""
-    print("| case | `verify` | failures that lost writes, and how many |\n| --- | --- | --- |")
+    print("| known issue | `verify` | scenarios that lost writes, and how many |\n| --- | --- | --- |")
     for known_issue in track_record.known_issues(wanted or (*LOSING, *SAFE)):
         print(row(known_issue, directory), flush=True)
 

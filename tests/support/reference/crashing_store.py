@@ -1,4 +1,4 @@
-"""The reference store with something amiss on n2, for tests of what a run says of nodes that die."""
+"""A reference store whose node n2 misbehaves, for testing how a run reports nodes that crash."""
 
 import asyncio
 import os

@@ -1,6 +1,6 @@
-"""What a mode promises, watched from outside a cluster of the little world: it knows what is on which disk.
+"""Checks a mode's guarantees in `little_world`, using full knowledge of what is on each simulated disk.
 
-Not computed with the store's own rules, so that a mistake there shows.
+The checks do not use the store's own rules, so that they detect mistakes in those rules.
 """
 
 from collections import defaultdict
@@ -14,8 +14,8 @@ Place = tuple[int, int]
 """An entry of the log: (epoch, index)."""
 
 
-class Promises:
-    """Which disks ever held an entry or a record durably, and whether an acknowledgement was right."""
+class GuaranteeChecker:
+    """Tracks which disks have stored each entry and record, and asserts that each acknowledgment was safe."""
 
     def __init__(self, settings: NodeSettings) -> None:
         self._settings = settings
@@ -29,7 +29,7 @@ class Promises:
     # What happens on the disks
 
     def kept(self, name: str, meta: Meta) -> None:
-        """A node's facts are durable."""
+        """Record that a node's metadata is durable."""
         self._names[meta.identity] = name
         record = meta.record
         if record is None:
@@ -57,13 +57,13 @@ class Promises:
             self._flushed[epoch, index].add(identity)
 
     def installed(self, identity: str, history: list[Range]) -> None:
-        """Everything in these stretches is on a disk."""
+        """Record that all entries in these ranges are on a disk."""
         for epoch, first, last in history:
             for index in range(first, last + 1):
                 self._flushed[epoch, index].add(identity)
                 self._written[epoch, index].add(identity)
 
-    # What follows
+    # Assertions
 
     def acknowledged(self, name: str, meta: Meta, answer: dict[str, Any]) -> None:
         """A primary answers that a write is done."""

@@ -14,14 +14,14 @@ from typing import Any
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.core import Recovered
+from nodes.reference.core import RecoveredState
 from nodes.reference.log import Log, Range, position
 from nodes.reference.node import Node
 from nodes.reference.primary import Primary
 from nodes.reference.requests import YEAR_2000_NS, status
 from nodes.reference.settings import MS, Member, NodeSettings
 from nodes.reference.state import KeyValueState
-from tests.support.reference.guarantees import Promises
+from tests.support.reference.guarantees import GuaranteeChecker
 
 S = 1000 * MS
 
@@ -46,7 +46,7 @@ class Disk:
         self.making = None
         self.vouches = False
 
-    def recover(self, settings: NodeSettings) -> Recovered:
+    def recover(self, settings: NodeSettings) -> RecoveredState:
         state = KeyValueState(sessions=settings.sessions)
         base, history = 0, []
         if self.snapshot:
@@ -64,7 +64,7 @@ class Disk:
             kept = [(e, s, min(t, self.first - 1)) for e, s, t in history if s < self.first]
             log = Log(base=self.first - 1, history=kept, frames=self.frames)
         self.flushed = self.first + len(self.frames) - 1
-        return Recovered(meta=self.meta, log=log, state=state, snapshot=base, vouches=self.vouches)
+        return RecoveredState(meta=self.meta, log=log, state=state, snapshot=base, vouches=self.vouches)
 
 
 @dataclass
@@ -106,7 +106,7 @@ class World:
         self.data = [member.name for member in members if not member.witness]
         self._identities = itertools.count()
         self.disks = {name: Disk(self._blank()) for name in names}
-        self.promises = Promises(self.settings["n1"])
+        self.guarantees = GuaranteeChecker(self.settings["n1"])
         self.forced = False
         self._held: dict[str, list[Callable[[Node], None]]] = {}
         self.nodes: dict[str, Node | None] = dict.fromkeys(names)
@@ -155,8 +155,8 @@ class World:
         self.life[name] += 1
         disk = self.disks[name]
         found = disk.recover(self.settings[name])
-        self.promises.kept(name, disk.meta)
-        self.promises.flushed(disk.meta.identity, disk.frames)
+        self.guarantees.kept(name, disk.meta)
+        self.guarantees.flushed(disk.meta.identity, disk.frames)
         self.nodes[name] = Node(
             self.settings[name],
             found,
@@ -245,29 +245,29 @@ class World:
         if node.core.applied and not self.forced:
             epoch = node.core.log.epoch_at(node.core.applied)
             assert epoch is not None
-            self.promises.shown(name, (epoch, node.core.applied))
+            self.guarantees.shown(name, (epoch, node.core.applied))
 
     def _carry_out(self, name: str, node: Node, disk: Disk, effect: fx.Effect) -> None:
         rng = self.rng
         match effect:
             case fx.SaveMeta(meta):
                 disk.meta = meta
-                self.promises.kept(name, meta)
+                self.guarantees.kept(name, meta)
             case fx.WriteLog(frames):
                 disk.frames.extend(frames)
-                self.promises.written(disk.meta.identity, frames)
+                self.guarantees.written(disk.meta.identity, frames)
             case fx.FlushLog(upto, generation):
 
                 def flushed(node: Node) -> None:
                     if generation == node.core.generation:
                         done = disk.frames[max(0, disk.flushed - disk.first + 1) : upto - disk.first + 1]
-                        self.promises.flushed(disk.meta.identity, done)
+                        self.guarantees.flushed(disk.meta.identity, done)
                         disk.flushed = upto
                     node.flushed_to(upto, generation, self.now)
 
                 self._later(rng.randint(1, 8) * MS, name, flushed)
             case fx.FlushNow(upto):
-                self.promises.flushed(
+                self.guarantees.flushed(
                     disk.meta.identity, disk.frames[max(0, disk.flushed - disk.first + 1) :]
                 )
                 disk.flushed = upto
@@ -284,7 +284,7 @@ class World:
                 if until and self.now >= until:
                     body = {"ok": False, "sure": False, "error": "late"}
                 if body["ok"] and "offset" in body:
-                    self.promises.acknowledged(name, disk.meta, body)
+                    self.guarantees.acknowledged(name, disk.meta, body)
                 answer = self.answers.pop(request, None)
                 if answer:
                     self.at(self.now + rng.randint(1, 3) * MS, lambda: answer(body))
@@ -301,7 +301,7 @@ class World:
                 def saved(node: Node) -> None:
                     if made:
                         disk.snapshot = made
-                        self.promises.installed(disk.meta.identity, made[1])
+                        self.guarantees.installed(disk.meta.identity, made[1])
                         node.snapshot_saved(made[0])
 
                 self._work(5 * MS, name, saved)
@@ -327,8 +327,8 @@ class World:
                         state.load(row)
                     disk.snapshot = (index, history, rows)
                     disk.frames, disk.first, disk.flushed = list(frames), index + 1, index + len(frames)
-                    self.promises.installed(disk.meta.identity, history)
-                    self.promises.flushed(disk.meta.identity, disk.frames)
+                    self.guarantees.installed(disk.meta.identity, history)
+                    self.guarantees.flushed(disk.meta.identity, disk.frames)
                     node.installed(state, index, history, frames, self.now)
 
                 self._later(5 * MS, name, install)
@@ -476,7 +476,7 @@ class World:
             n is not None and n.core.applied == node.core.log.last and n.core.may_vote for n in everyone
         )
 
-    def survivors(self, name: str) -> set[int]:
+    def stored_values(self, name: str) -> set[int]:
         node = self.nodes[name]
         assert node is not None
         values = [value for key in ("k0", "k1", "k2") for value in node.core.state.get(key) or []]

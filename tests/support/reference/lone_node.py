@@ -1,11 +1,11 @@
-"""One node of the store alone, fed by hand with the messages of the others."""
+"""A single node of the store, to which a test delivers the messages of other nodes by hand."""
 
 import random
 from typing import Any
 
 from nodes.reference import effects as fx
 from nodes.reference import messages as ms
-from nodes.reference.core import BecomePrimary, Recovered
+from nodes.reference.core import BecomePrimary, RecoveredState
 from nodes.reference.log import Log, encode
 from nodes.reference.node import Node
 from nodes.reference.primary import Primary
@@ -48,7 +48,7 @@ class Lone:
         meta = meta or fx.Meta(identity=name, current_epoch=max(epochs, default=0), record=self.record)
         self.node = Node(
             NodeSettings(name=name, members=members, **changes),
-            Recovered(meta=meta, log=Log(frames=entries(1, *epochs))),
+            RecoveredState(meta=meta, log=Log(frames=entries(1, *epochs))),
             now=now,
             rng=random.Random(1),
             wall_ns=lambda: wall_ns,

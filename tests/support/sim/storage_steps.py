@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nodes.backends.sim.disk import SimulatedDisk
-from nodes.reference.core import Recovered
+from nodes.reference.core import RecoveredState
 from nodes.reference.effects import Meta
 from nodes.reference.log import encode, position
 from nodes.reference.rules import Record
@@ -28,7 +28,7 @@ class Version:
     entries: dict[int, bytes]
     floor: int = 0
 
-    def holds(self, found: Recovered) -> bool:
+    def holds(self, found: RecoveredState) -> bool:
         """Tell whether this is what was found."""
         log = found.log
         return (

@@ -17,7 +17,12 @@ from harness.history.record.batch_result import TestCaseState
 from harness.history.record.summary import CheckLine, summarise
 from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
-from tests.support.campaigns.track_record import Calibration, KnownIssueScenario, TrackRecord, known_issues
+from tests.support.campaigns.track_record import (
+    KnownIssueScenario,
+    TrackRecord,
+    TrackRecordRuns,
+    known_issues,
+)
 from tests.support.pages import track_record
 
 PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
@@ -27,13 +32,13 @@ CASE = "01-postgresql-async-failover"
 Results = Sequence[tuple[Verdict, int | None]]
 
 
-def suite_of(repeat: int = 1, **known: Any) -> Calibration:
+def suite_of(repeat: int = 1, **known: Any) -> TrackRecordRuns:
     entry = KnownIssue(setting="s", fault="f", documented="d", source="u", **known)
     known_issue = KnownIssueScenario(name=CASE, known=entry, scenario=Scenario(name="x", mode=Mode.ASYNC))
-    return Calibration([known_issue], repeat=repeat)
+    return TrackRecordRuns([known_issue], repeat=repeat)
 
 
-def answer_requests(suite: Calibration, results: Results, **fields: Any) -> Batch:
+def answer_requests(suite: TrackRecordRuns, results: Results, **fields: Any) -> Batch:
     """Answer each request of the suite with the next verdict and number of lost writes."""
     runs, now = [], datetime.now(UTC)
     for verdict, lost in results:

@@ -34,7 +34,7 @@ def test_every_bug_has_a_name_a_one_line_summary_and_edits(bug: Bug) -> None:
 
 
 @every_bug
-def test_every_edit_fits_the_store_and_leaves_it_sound_python(bug: Bug) -> None:
+def test_every_edit_fits_the_store_and_leaves_valid_python(bug: Bug) -> None:
     modules = {edit.module: (STORE / edit.module).read_text() for edit in bug.edits}
     for edit in bug.edits:
         modules[edit.module] = changed(modules[edit.module], edit)

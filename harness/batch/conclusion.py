@@ -66,7 +66,7 @@ def conclude_batch(
     return BatchResult(
         command=record.command,
         verdict=merge(verdicts),
-        headline="; ".join((overview.kept(test_cases), *overview.troubles(test_cases), *gaps[:1])),
+        headline="; ".join((overview.describe_passes(test_cases), *overview.troubles(test_cases), *gaps[:1])),
         about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,

@@ -1,1 +1,4 @@
-"""The command line, the only package that prints. The commands are in `commands/`; they share the rest."""
+"""The command-line interface, which is the only package that prints.
+
+The commands are in `commands/`. The other modules contain code that several commands share.
+"""

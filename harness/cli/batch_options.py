@@ -1,6 +1,6 @@
-"""The options that all commands with a suite share.
+"""Defines the options of the commands that can run a batch: `run`, `verify`, `fuzz` and `nightly`.
 
-The options that name the hosts to run on: `--nodes-file`, `--node`, and the options for logging in.
+A batch is a set of runs with one combined verdict. The options that select remote hosts are also defined here.
 """
 
 import functools
@@ -28,16 +28,16 @@ _PASSWORDS = {"ask_password": "ACKED_SSH_PASSWORD", "ask_sudo_password": "ACKED_
 
 
 class HostOptions(NamedTuple):
-    """The hosts that the user named, and the arguments that name the same hosts to a child command."""
+    """The hosts that the user selected, and the arguments that pass the same selection to a child process."""
 
     hosts: Hosts
     arguments: tuple[str, ...]
 
 
 def with_host_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the options to a command, which receives them as one argument, `hosts: HostOptions | None`.
+    """Add the host options to a command, which receives them as one argument, `hosts: HostOptions | None`.
 
-    A password that the user types goes only into the environment, where the SSH client reads it.
+    A password that the user types is stored only in the environment, where the SSH client reads it.
     """
 
     @click.option("--nodes-file", type=FILE, help="Run on the hosts that this file lists.")
@@ -71,16 +71,18 @@ Callback = Callable[..., int]
 
 
 class BatchOptions(NamedTuple):
-    """What the user chose. `changes` come from `--config` and `--set`. A `shrink` of None leaves that open."""
+    """The values of the batch options on the command line."""
 
     system: str | None
     backends: tuple[str, ...]
     changes: tuple[Override, ...]
+    """The scenario overrides from `--config` and `--set`."""
     hosts: HostOptions | None
     jobs: int | None
     scheduler: str | None
     budget_s: int | None
     shrink: bool | None
+    """None if the user gave neither `--shrink` nor `--no-shrink`."""
     resume: Path | None
     max_size: int | None
     allow_skipped: bool
@@ -90,19 +92,19 @@ class BatchOptions(NamedTuple):
 
     @property
     def backend(self) -> str | None:
-        """The backend, for a suite that runs on only one. Raises UsageError."""
+        """The backend, for a command that accepts only one. Raises UsageError if the user gave several."""
         if self.backends[1:]:
             raise UsageError("--backend: name only one backend here")
         return self.backends[0] if self.backends else None
 
     def all_changes(self) -> list[Override]:
-        """Return `--set`, `--system` and `--backend` as changes to a scenario. Raises UsageError."""
+        """Return `--set`, `--system` and `--backend` as scenario overrides. Raises UsageError."""
         named = {"system": self.system, "backend": self.backend}
         return [*self.changes, *(overrides.of_option(f"--{k}", k, v) for k, v in named.items() if v)]
 
     @property
     def configured(self) -> bool:
-        """Whether the user has named a server's configuration."""
+        """Whether the user supplied a server configuration, as with `--config`."""
         return any(each.path[0] == "config" for each in self.changes)
 
 
@@ -113,7 +115,7 @@ def _budget(text: str) -> int:
 
 
 def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
-    """Add the options to a command, which receives them as one argument, `batch: BatchOptions`."""
+    """Add the batch options to a command, which receives them as one argument, `batch: BatchOptions`."""
 
     def decorate(command: Callback) -> Callback:
         @click.option(
@@ -137,7 +139,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         )
         @click.option("--shrink/--no-shrink", default=None, help="Whether to shrink each finding.")
         @click.option(
-            "--resume", type=options.DIRECTORY, help="Keep the runs in this directory, and go on with them."
+            "--resume", type=options.DIRECTORY, help="Save the batch here, or resume the batch that is here."
         )
         @click.option("--max-size", type=size_bytes, metavar="SIZE", help="Prune the runs to this size: 2G.")
         @click.option("--allow-skipped", is_flag=True, help="Leave skipped test cases out of the verdict.")
@@ -148,7 +150,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @options.as_json
         @functools.wraps(command)
         def with_options(*, assignments: tuple[str, ...], **others: Any) -> int:
-            files = others.pop("config_files", None)  # of `options.config`, which only some commands have
+            files = others.pop("config_files", None)  # Only some commands have `options.config`.
             config = [overrides.of_value("--config", "config", files)] if files else []
             others["changes"] = (*config, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())

@@ -1,4 +1,7 @@
-"""The steps that all commands with a suite share: check the host, open the directory, run, report."""
+"""Runs a batch for a command: checks the host, opens the results directory, runs the suite and reports.
+
+A batch is a set of runs with one combined verdict. The command supplies a `Suite`, which chooses the runs.
+"""
 
 import asyncio
 import math
@@ -40,29 +43,29 @@ from harness.scenario.scenario import Scenario
 from harness.text import plural
 from harness.verdict import Verdict, exit_code, merge
 
-_SPARE = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
-"""The columns that a narrow terminal leaves out, in this order."""
+_OPTIONAL_COLUMNS = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
+"""The table columns that are omitted on a narrow terminal, in this order."""
 
 
 class SuiteDefaults(NamedTuple):
-    """What a command knows of its suite. `identity` has all that a resumed batch must keep.
-
-    Without a `directory`, a new one is called after `name` and `seed`. `runs` is their number, if that is known.
-    `outline` is printed first.
-    """
+    """A command's description of its suite, and its defaults for the batch options."""
 
     name: str
     seed: int
     identity: object
+    """The parameters that must be unchanged when the batch is resumed."""
     runs: int | None = None
+    """The number of runs, if it is known in advance."""
     jobs: int | None = None
     shrink: bool = False
     outline: Sequence[str] = ()
+    """Lines to print before the first run."""
     directory: Path | None = None
+    """The directory of the batch. By default, a new directory is named after `name` and `seed`."""
 
 
 def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
-    """Run a suite in a new directory or in that of `--resume`. Print and save the result; return the exit code."""
+    """Run or resume a suite, print and save the result, and return the exit code."""
     exactly = chosen.resume or defaults.directory
     remote = check(suite.scenarios, chosen, exactly or chosen.results)
     usual = remote.count if remote else defaults.jobs or options.cpus()
@@ -111,9 +114,10 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
 
 
 def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
-    """Return the change that adds the server's answers to a scenario's configuration, if it lacks them.
+    """Start a server to read its effective settings, and return an override that adds them to the scenario.
 
-    Raises UsageError if the server refuses the configuration, and another AckedError if it can't start.
+    Returns no override if the scenario has no configuration or already has the settings. Raises UsageError if the
+    server rejects the configuration, and another AckedError if the server cannot start.
     """
     if scenario.config is None or scenario.config.answers:
         return ()
@@ -126,7 +130,10 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
 
 def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
-    """Ask a server about `--config`, if there is one. Return the options with its answers, and their scenario."""
+    """Add the server's effective settings to `--config`. Return the new options and a scenario that uses them.
+
+    Without `--config`, the options are unchanged and the scenario is None.
+    """
     if not chosen.configured:
         return chosen, None
     named = [overrides.of_option(f"--{key}", key, value) for key, value in fields.items()]
@@ -136,13 +143,13 @@ def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOption
 
 
 def check_backend(backend: str, chosen: BatchOptions) -> None:
-    """Raise an AckedError unless this backend suits the host and `--jobs`. This starts no machine."""
+    """Raise an AckedError unless the backend works on this host with the given `--jobs`. Starts no machines."""
     require_host([backend], chosen.results)
     _count_jobs([backend], chosen, 1)
 
 
 def _count_jobs(backends: Collection[str], chosen: BatchOptions, usual: int) -> int:
-    """Return the number of runs at a time. Raises UsageError if the machines can't be shared by that many."""
+    """Return the number of concurrent runs. Raises UsageError if `--jobs` is more than the backends allow."""
     if not backends or not all(map(assembly.is_exclusive, backends)):
         return chosen.jobs or usual
     if chosen.jobs and chosen.jobs > 1:
@@ -157,7 +164,7 @@ def work(
     chosen: BatchOptions,
     remote: DaskWorkers | None,
 ) -> Batch:
-    """Run the batch that `progress` shows."""
+    """Run the suite while showing its progress, and return the recorded batch."""
     maker = Attempts(
         steps.catch_signals(), hosts=chosen.hosts.arguments if chosen.hosts else (), remote=remote
     )
@@ -169,7 +176,7 @@ def work(
 
 
 def save(result: BatchResult) -> BatchResult:
-    """Write the reports. If that fails, as on a full disk, return the result as an error."""
+    """Write the reports and return the result. If writing fails, the error is added to the result."""
     directory, saved = Path(result.directory), result
 
     def write() -> None:
@@ -184,13 +191,13 @@ def save(result: BatchResult) -> BatchResult:
 
 
 def with_failure(result: BatchResult, failure: str) -> BatchResult:
-    """Return a result that also says that the harness failed."""
+    """Return the result with a harness error added to it."""
     verdict = merge((result.verdict, Verdict.ERROR))
     return replace(result, verdict=verdict, gaps=(*result.gaps, failure), damaged=True)
 
 
 def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
-    """Print the result. Without a terminal it fits a screen, because each run has had its line."""
+    """Print the result. If the output is not a terminal, shorten it, because every run was already logged."""
     directory = Path(result.directory)
     sections = list(batch_text.sections(result, directory))
     if display.is_terminal:
@@ -209,19 +216,19 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
     display.say(f"  {result.about}")
     if result.failed_scenarios_directory:
         display.say(
-            f"  what failed, again: {batch_text.again(directory / result.failed_scenarios_directory)}"
+            f"  to rerun what failed: {batch_text.rerun_command(directory / result.failed_scenarios_directory)}"
         )
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
         resume = [*steps.command_words(), *(() if same else ("--resume", result.directory))]
-        display.say(f"  interrupted; to go on: {shlex.join(Mask().record(resume))}")
+        display.say(f"  interrupted; to resume: {shlex.join(Mask().record(resume))}")
     display.say(steps.last_line(directory, "report"))
     if chosen.as_json:
         print_json(result)
 
 
 def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
-    """Return the exit code. `--fail-on` forgives nothing after damage, which may hide a violation."""
+    """Return the exit code. `--fail-on` is ignored for a damaged batch, because damage may hide a violation."""
     if result.damaged:
         return exit_code(result.verdict, interrupted=result.interrupted)
     return chosen.fail_on.exit_code(
@@ -233,21 +240,20 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
-    """Take over the batch in the directory of `--resume`, if it holds one. Raises UsageError."""
+    """Reopen the batch in the `--resume` directory, or return None if there is none. Raises UsageError."""
     batch_directory.refuse_old_format(path)
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
     directory = run_directory.find(path)
     if run_directory.in_progress(directory):
-        raise UsageError(f"--resume {path}: another command still works in this directory")
+        raise UsageError(f"--resume {path}: another command is still using this directory")
     hold(directory)
     info = run_directory.info_of(directory)
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another directory"
     record = batch_directory.resume_record(directory, batch_directory.read(directory).record, record, advice)
     files.resume(directory)
-    with files.explain_write_errors(
-        directory
-    ):  # if this start is killed, the old reports would hide its runs
+    # If this process is killed, the old reports must not remain, because they would omit the new runs.
+    with files.explain_write_errors(directory):
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (directory / name).unlink(missing_ok=True)
     return directory, record
@@ -257,7 +263,7 @@ def _show_section(section: Section, display: Display) -> None:
     if display.is_terminal:
         display.say("")
     if section.rows:
-        display.table(section.title, section.columns, section.rows, spare=_SPARE)
+        display.table(section.title, section.columns, section.rows, spare=_OPTIONAL_COLUMNS)
     else:
         display.say(section.title)
     for line in section.lines:
@@ -265,12 +271,12 @@ def _show_section(section: Section, display: Display) -> None:
 
 
 def _show_charts(result: BatchResult, display: Display) -> None:
-    """Draw the counterexamples that are short enough to list their operations."""
+    """Print a sequence chart for each counterexample that is short enough to list its operations."""
     for finding in result.findings:
         if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
             try:
                 run = steps.open_run(Path(result.directory, shortest.run), trust=False)
-                chart = sequence.drawn(sequence.chart_of(run.directory), display.width - 2)
+                chart = sequence.format_chart(sequence.chart_of(run.directory), display.width - 2)
             except AckedError as error:
                 chart = f"no chart: {error}"
             _show_section(Section(f"The shortest run with {finding.key}", tuple(chart.splitlines())), display)

@@ -1,6 +1,6 @@
-"""The entries of `acked list`. Each entry comes from the plugin itself, so no second list can go stale.
+"""Builds the entries that `acked list` prints, and the JSON Schemas of the commands' `--json` output.
 
-The JSON Schemas of the commands' `--json` output, which `acked list schemas` prints.
+Each entry is generated from the plugin or scenario that it describes, so the list cannot become outdated.
 """
 
 import inspect
@@ -38,33 +38,40 @@ from harness.verify.verification import VerifyResult
 T = TypeVar("T")
 
 SYSTEM = "only with"
-"""The label of the fact that says what a fault needs of the system. The list shows it, too."""
+"""The label of the fact that lists what a fault requires of the system. The overview also shows this fact."""
 
 OF_EVERY_STEP = (
-    OptionField("at_s", required=True, meaning="when the fault strikes, in seconds after the clients start"),
-    OptionField("for_s", meaning="how long the fault lasts; without it, until the clients stop"),
-    OptionField("when", meaning="a condition for which the fault waits after at_s", allowed=tuple(Condition)),
-    OptionField("until", meaning="such a condition, for which the heal waits after for_s"),
     OptionField(
-        "before", meaning="preconditions for which the fault waits; a run that misses one is inconclusive"
+        "at_s", required=True, meaning="when to inject the fault, in seconds after the clients start"
     ),
-    OptionField("during", meaning="such preconditions, for which the heal waits"),
+    OptionField("for_s", meaning="how long the fault lasts; without it, until the clients stop"),
+    OptionField(
+        "when", meaning="a condition to wait for after at_s, before injecting", allowed=tuple(Condition)
+    ),
+    OptionField("until", meaning="a condition to wait for after for_s, before healing"),
+    OptionField(
+        "before",
+        meaning="preconditions to wait for before injecting; if one is not met, the run is inconclusive",
+    ),
+    OptionField("during", meaning="preconditions to wait for before healing"),
     OptionField("wait_s", WAIT_S, meaning="the longest wait for each condition"),
     OptionField(
-        "optional", False, meaning="leave the step out if it waits in vain, or has nothing to act on"
+        "optional", False, meaning="skip the step if its wait times out, or if it has nothing to act on"
     ),
     OptionField(
-        "quiet", False, meaning="the clients finish their calls, and rest until the fault has struck"
+        "quiet", False, meaning="the clients finish their calls, and pause until the fault is injected"
     ),
     OptionField("every_s", meaning="repeat the fault with this period"),
-    OptionField("as", meaning="a name by which later steps aim at the same nodes: $name"),
-    OptionField("or", meaning="another fault or `nothing`, for machines that can't do this one"),
+    OptionField("as", meaning="a name that later steps can use to target the same nodes: $name"),
+    OptionField(
+        "or", meaning="another fault, or `nothing`, to use if the backend does not support this fault"
+    ),
 )
-"""The fields of a step of a fault plan, apart from the fault and its target."""
+"""The fields that every step of a fault plan accepts, apart from the fault and its target."""
 
 
 class CatalogueEntry(Struct, frozen=True, kw_only=True):
-    """One fault, mode, checker, scenario or the like. The first sentence of the `description` is its summary."""
+    """One entry of `acked list`, such as a fault. The first sentence of `description` is its summary."""
 
     name: str
     description: Sequence[str]
@@ -74,11 +81,11 @@ class CatalogueEntry(Struct, frozen=True, kw_only=True):
 
 
 _Draft = tuple[CatalogueEntry, Subject | None]
-"""An entry without its backends, and what it needs of a backend, if that matters."""
+"""An entry whose `backends` are not filled in yet, and its backend requirements, if it has any."""
 
 
 def _complete(drafts: Sequence[_Draft]) -> list[CatalogueEntry]:
-    """Add to each entry where it works, and drop its empty facts."""
+    """Add to each entry the backends that support it, and remove its empty facts."""
     subjects = {entry.name: subject for entry, subject in drafts if subject is not None}
     backends = availability.by_backend(subjects) if subjects else {}
     return [
@@ -92,7 +99,7 @@ def _complete(drafts: Sequence[_Draft]) -> list[CatalogueEntry]:
 
 
 def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[str]:
-    """Return all names, or the one that the user gave. Raises UsageError with the nearest spelling."""
+    """Return all `names`, or only `name` if given. For an unknown name, raises UsageError with a suggestion."""
     if name is None:
         return names
     if name not in names:
@@ -103,7 +110,7 @@ def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[s
 def _list_plugins(
     group: str, describe: Callable[[str, str], _Draft], name: str | None, *, extra: Collection[str] = ()
 ) -> list[CatalogueEntry]:
-    """Describe the plugins of a group. A broken one is an error only if the user named it."""
+    """Describe the plugins of a group. A broken plugin raises an error only if the user asked for it by name."""
     what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
     drafts = []
     for each in (name,) if name and ".py" in name else _choose(what, name, names):
@@ -125,7 +132,7 @@ def _describe_plugin(group: str, name: str) -> _Draft:
 
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
-    """Build a plugin without options. Return it, or None if it requires an option, and its options."""
+    """Build a plugin with its defaults. Return the plugin (None if an option is required) and its options."""
     survey, made = OptionSurvey(), None
     try:
         made = make(survey)
@@ -135,7 +142,7 @@ def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionFie
 
 
 def _describe_fault(group: str, name: str) -> _Draft:
-    """Describe a fault, with the capabilities that it needs of machines with its default options."""
+    """Describe a fault, including the backend capabilities that it needs with its default options."""
     entry, _ = _describe_plugin(group, name)
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
@@ -174,7 +181,7 @@ def _list_modes(name: str | None) -> list[CatalogueEntry]:
 
 
 def _describe_mode(mode: Mode) -> _Draft:
-    """Describe a mode with the numbers of three nodes, and with the settings of the default system."""
+    """Describe a mode as the default system implements it on three nodes."""
     scenario = Scenario(name=mode, mode=mode)
     _, fields = _survey(lambda survey: assembly.system(replace(scenario, settings=survey)))
     contract = assembly.system(scenario).contract()
@@ -278,7 +285,10 @@ KINDS: Mapping[str, Callable[[str | None], list[CatalogueEntry]]] = {
     "bugs": _list_bugs,
     "schemas": _list_schemas,
 }
-"""For each kind, the function that returns all entries, or those that a name selects. It raises UsageError."""
+"""Maps each KIND of `acked list` to a function that returns its entries, optionally filtered by a name.
+
+The functions raise UsageError for an unknown name.
+"""
 
 RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, BatchResult)),

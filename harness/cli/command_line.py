@@ -1,6 +1,6 @@
 """The `acked` command: finds the subcommand, runs it, and turns any error into a message and an exit code.
 
-With `--json`, standard output carries exactly one JSON object, even after an error.
+With `--json`, exactly one JSON object is written to standard output, even after an error.
 """
 
 import ast
@@ -28,14 +28,14 @@ _GROUPS = {
 """The commands, as `acked --help` shows them. Each is a module of `harness.cli.commands`."""
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
-"""Even a test for the existence of a path raises these errors, so any command can meet them."""
+"""Errors that mean an unusable path. Any command can get them, because even `Path.exists` raises them."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
-"""125 skips a commit. 128 and above, an interrupt too, end the bisection."""
+"""Exit codes for `git bisect run`: 125 skips a commit, and 128 or more (including an interrupt) aborts."""
 
 
 class _LazyGroup(click.Group):
-    """Imports a command only when the user calls it, so that `acked --help` answers at once."""
+    """Imports a command only when the user calls it, so that `acked --help` is fast."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.commands:
@@ -73,7 +73,7 @@ def cli() -> None:
 
 def main(args: Sequence[str], command: click.Command = cli) -> int:
     """Run a command with these arguments and return the exit code."""
-    # By default numpy starts a thread for each core. A process with threads can't unshare or fork safely.
+    # By default numpy starts a thread for each core. A process with threads cannot unshare or fork safely.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     host.adapt()
     try:

@@ -1,7 +1,7 @@
-"""How commands print: results, tables, and the progress display.
+"""Prints the results, tables and live progress of commands.
 
-Every line is escaped, so text from outside can't end the line or control the terminal. Importing rich is slow, so
-only tables and terminals load it.
+Every line is escaped, so that untrusted text cannot add lines or control the terminal. The rich library is slow to
+import, so it is loaded only for tables and terminal output.
 """
 
 import contextlib
@@ -33,28 +33,31 @@ _STYLES = {
 }
 
 _OUTCOME = re.compile(rf"(?:  \S+  +|  )?({'|'.join(_STYLES)})(?=:|  )", re.IGNORECASE)
-"""The outcome at the start of a headline, or in the line of a check."""
+"""Matches the outcome at the start of a headline, or in the line that reports a check."""
 
 LOG_EVERY_S = 5.0
-_LOOK_EVERY_S = 0.5
+_POLL_EVERY_S = 0.5
 
 _WIDTH = 200
-"""The width of tables when there is no terminal. No table folds at this width."""
+"""The line width when the output is not a terminal. It is wide enough that tables do not wrap."""
 
 
 class Coloured(NamedTuple):
-    """Text that a terminal shows in the colour of a verdict."""
+    """Text that a terminal shows in the color of a verdict."""
 
     text: str
     verdict: Verdict
 
 
 class LiveView(NamedTuple):
-    """The progress of a command: the lines for a terminal and for a log. A new `state` is logged at once."""
+    """A snapshot of a command's progress."""
 
     screen: Sequence[str] = ()
+    """The lines to show on a terminal."""
     log: Sequence[str] = ()
+    """The lines to print when the output is not a terminal."""
     state: object = None
+    """When this value changes, `log` is printed without waiting for the next interval."""
 
 
 def say(line: str, *, err: bool = False) -> None:
@@ -68,7 +71,7 @@ def print_json(result: object) -> None:
 
 
 def print_result(result: object, lines: Iterable[str], *, as_json: bool) -> None:
-    """Print a command's result, either as JSON or as lines for people."""
+    """Print a command's result, either as JSON or as human-readable lines."""
     if as_json:
         print_json(result)
     else:
@@ -80,7 +83,8 @@ def print_result(result: object, lines: Iterable[str], *, as_json: bool) -> None
 class Display:
     """Prints lines and tables to one stream. Inside a `with` block it also shows the command's progress.
 
-    A terminal gets the progress below the lines, and any other stream gets it as plain lines. `quiet` shows none.
+    On a terminal, the progress is redrawn below the printed lines. Otherwise it is logged as plain lines. With
+    `quiet`, no progress is shown.
     """
 
     def __init__(self, *, stderr: bool, quiet: bool = False) -> None:
@@ -107,8 +111,8 @@ class Display:
                 redirect_stderr=False,
             )
             self._exit.enter_context(live)
-            self._console.show_cursor()  # after SIGKILL nobody could restore a hidden cursor
-            for stream in (sys.stdout, sys.stderr):  # what others print appears above the progress
+            self._console.show_cursor()  # A hidden cursor could not be restored after SIGKILL.
+            for stream in (sys.stdout, sys.stderr):  # Other output must appear above the progress.
                 if isinstance(stream, GuardedText) and stream.isatty():
                     self._exit.callback(setattr, stream, "inner", stream.inner)
                     stream.inner = cast(TextIO, FileProxy(self._console, stream.inner))
@@ -151,10 +155,10 @@ class Display:
     def table(
         self, title: str, columns: Sequence[str], rows: Iterable[Iterable[str]], *, spare: Sequence[str] = ()
     ) -> None:
-        """Print a table, whose row texts wrap between words.
+        """Print a table, wrapping text between words.
 
-        If the table is too wide, the columns in `spare` are left out, in that order. If that is not enough, each
-        row becomes a paragraph.
+        If the table is too wide, the columns in `spare` are omitted, in that order. If it is still too wide, each
+        row is printed as a paragraph.
         """
         from rich.table import Table
 
@@ -185,7 +189,7 @@ class Display:
 def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
     """Print a view's plain lines whenever its state changes, and at least every `LOG_EVERY_S`."""
     state, logged_s = None, time.monotonic()
-    while not stop.wait(_LOOK_EVERY_S):
+    while not stop.wait(_POLL_EVERY_S):
         now = view()
         if now.state != state or time.monotonic() - logged_s >= LOG_EVERY_S:
             state, logged_s = now.state, time.monotonic()
@@ -200,16 +204,16 @@ def _text(value: str) -> "Text":
 
 
 def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequence[str]) -> dict[str, int]:
-    """Return the width of each column of a table, so that no word is broken. Return nothing if that can't be done.
+    """Return column widths that fit into `width` without breaking a word, or an empty dict if there are none.
 
-    `texts` has the row texts by the name of their column. `Display.table` explains `spare`.
+    `texts` maps each column's name to its values. The columns in `spare` are omitted if necessary.
     """
     from rich.cells import cell_len
 
     wanted, widths = {}, {}
     for name, row_texts in texts.items():
         wanted[name] = max(map(cell_len, (name, *row_texts)))
-        widths[name] = max(cell_len(word) for cell in (name, *row_texts) for word in cell.split(" "))
+        widths[name] = max(cell_len(word) for text in (name, *row_texts) for word in text.split(" "))
 
     def room() -> int:
         return width - sum(widths.values()) - 2 * (len(widths) - 1)

@@ -30,7 +30,7 @@ SECONDS = Finite(min=0, min_open=True)
 
 as_json = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on standard output.")
 results = click.option(
-    "--results", type=DIRECTORY, default=Path("runs"), help="The directory that holds the runs."
+    "--results", type=DIRECTORY, default=Path("runs"), help="The directory in which runs are saved."
 )
 jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
 trust = click.option("--trust", is_flag=True, help="Allow the run's scenario to run code and commands.")
@@ -39,21 +39,25 @@ assignments = click.option(
     "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
 )
 config = click.option(
-    "--config", "config_files", multiple=True, metavar="FILE", help="Use your server's own file (repeatable)."
+    "--config",
+    "config_files",
+    multiple=True,
+    metavar="FILE",
+    help="Test this server configuration (repeatable).",
 )
-repeat = click.option("--repeat", type=COUNT, default=1, help="Run this often, each time with a new seed.")
+repeat = click.option("--repeat", type=COUNT, default=1, help="Number of runs, each with a new seed.")
 fail_on = click.option(
     "--fail-on",
     type=click.Choice([level.value for level in FailOn]),
     default=FailOn.INCONCLUSIVE.value,
     callback=lambda _context, _option, value: FailOn(value),
-    help="The mildest outcome that gives an exit code other than 0.",
+    help="The least severe outcome that gives a nonzero exit code.",
 )
 exit_codes = click.option(
     "--exit-codes",
     type=click.Choice(("acked", "bisect")),
     default="acked",
-    expose_value=False,  # `command_line.exit_status` reads it, because usage errors are translated, too
+    expose_value=False,  # `command_line.exit_status` reads the option, so that it also covers usage errors.
     help="bisect: 0 passed, 1 failed, 125 inconclusive, 128 error, as `git bisect run` expects.",
 )
 

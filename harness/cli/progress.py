@@ -1,6 +1,7 @@
-"""The progress of a batch: a line for each finished run, and on a terminal the runs in progress.
+"""Shows the progress of a single run or of a batch of runs.
 
-The live views of runs. They read directories, because other processes make the runs.
+A batch prints one line for each finished run. On a terminal, it also shows the runs that are in progress. Their
+state is read from their directories, because they execute in other processes.
 """
 
 import contextlib
@@ -28,7 +29,7 @@ from harness.verdict import Verdict
 
 
 class BatchProgress:
-    """Shows the progress of a batch in `directory`, which makes `total` runs if that is known."""
+    """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown."""
 
     def __init__(
         self, display: Display, directory: Path, record: BatchRecord, *, total: int | None, jobs: int
@@ -57,7 +58,7 @@ class BatchProgress:
             self.note(line)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
-        """Print the run's line. A terminal only counts the many simulations of a search."""
+        """Print a line for a finished run. On a terminal, fuzzing runs that were not saved are only counted."""
         self._running.pop(planned.name, None)
         self._verdicts[entry.summary.verdict] += 1
         if self._total and not entry.summary.skipped:
@@ -83,7 +84,7 @@ class BatchProgress:
         return self.record.runs + self._verdicts.total()
 
     def _details(self, entry: JournalEntry, place: str) -> str:
-        """Only the first run with a certain error, or reason to skip, spells it out."""
+        """Return a run's statistics, error or skip reason. A repeated message refers to its first occurrence."""
         run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
@@ -98,7 +99,7 @@ class BatchProgress:
         return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
-        """Estimate from the finished runs how long the others will take. Say nothing of a minute or less."""
+        """Estimate the remaining time from the finished runs. Return "" if it is a minute or less."""
         left_s = (
             statistics.fmean(self._seconds[-100:] or [0]) * ((self._total or 0) - self._done()) / self._jobs
         )
@@ -131,9 +132,9 @@ _PHASES = {
     "run": "running",
     "heal": "healing the faults",
     "recover": "waiting for recovery",
-    "read": "reading what survived",
+    "read": "reading the final state",
     "logs": "fetching the logs",
-    "check": "judging",
+    "check": "checking",
     "down": "removing the machines",
 }
 
@@ -161,7 +162,7 @@ def run_view(directory: Path) -> LiveView:
 
 
 def in_short(directory: Path) -> list[str]:
-    """Return a few lines on the run in a directory, or none if no run is in progress there."""
+    """Return a brief status of the run in a directory, or no lines if no run is in progress there."""
     running = (directory / "run.json").is_file() and run_directory.in_progress(directory)
     if not running or (now := run_state.latest(directory)) is None:
         return []

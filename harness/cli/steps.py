@@ -1,4 +1,4 @@
-"""Steps that the commands on runs share: make or open the directory, catch signals, save and print the result."""
+"""Steps that several commands share: opening a results directory, catching signals, and reporting a result."""
 
 import sys
 import traceback
@@ -23,7 +23,7 @@ from harness.verdict import exit_code
 
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
-    """Create the command's directory, below `results` or at `exactly`, and record the command line in `run.json`."""
+    """Create a directory below `results`, or at `exactly`, and record the command line in its `run.json`."""
     now = datetime.now(UTC)
     directory = (
         run_directory.create_exactly(exactly) if exactly else run_directory.create(results, name, seed, now)
@@ -44,9 +44,9 @@ def record_end(directory: Path) -> None:
 
 
 def provision(needs: Iterable[tuple[str, int]]) -> None:
-    """Make the machines that a command's runs share. `needs` has each run's backend and number of nodes.
+    """Create the machines that a command's runs share. `needs` gives each run's backend and number of nodes.
 
-    They are removed when the command ends, however it ends. Raises an AckedError.
+    The machines are removed when the command ends, even after an error. Raises an AckedError if creation fails.
     """
     for name, nodes in dict(sorted(needs)).items():
         backend = plugins.make(Backend, name)
@@ -62,7 +62,7 @@ def open_run(path: Path, *, trust: bool) -> Recording:
 
 
 def catch_signals() -> Interrupts:
-    """Turn signals into requests to stop until the process exits, so that no signal suppresses a verdict."""
+    """Treat signals as stop requests from now on, so that an interrupted command still prints its verdict."""
     interrupts = Interrupts()
     signals.give(interrupts.notice)
     return interrupts
@@ -95,7 +95,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
     unchecked = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
-        lines.append(f"  not applicable; {check_hint(run)}")
+        lines.append(f"  not checked; {check_hint(run)}")
     lines.append(last_line(run.directory, "page"))
     print_result(summary.summarise(result, directory=run.directory), lines, as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
@@ -108,5 +108,5 @@ def last_line(directory: Path, label: str) -> str:
 
 
 def check_hint(run: Recording) -> str:
-    """Return the advice for a run that ended before it was judged."""
-    return f"`{check_command(run.directory, run.scenario)}` judges what was recorded"
+    """Return the hint for a run that ended before it was checked."""
+    return f"`{check_command(run.directory, run.scenario)}` checks what was recorded"

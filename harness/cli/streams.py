@@ -1,8 +1,8 @@
-"""Standard output and error that never cause a wrong exit code, and never pass a command to the terminal.
+"""Replaces standard output and error with streams that tolerate write errors and escape control characters.
 
 `acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
-traceback and exit with status 1, which here means *failed*. These streams drop the output instead. Everything
-prints through them: click, rich, argparse, plugins and the interpreter.
+traceback and exit with status 1, which Acked uses for the verdict *failed*. These streams discard the output
+instead. All output goes through them, including that of click, rich, argparse, plugins and the interpreter.
 """
 
 import errno
@@ -23,7 +23,7 @@ _HUNG_UP = {errno.EIO, errno.ENXIO}
 class TolerantStream(io.FileIO):
     """A file descriptor that drops all output after the first error, and keeps that error in `failure`.
 
-    A reader that went away, or a terminal that hung up, does not count as a failure.
+    A closed pipe or a disconnected terminal is not recorded as a failure.
     """
 
     def __init__(self, fd: int) -> None:
@@ -51,7 +51,7 @@ class TolerantStream(io.FileIO):
 class GuardedText:
     """A text stream that escapes every invisible character except the line feed.
 
-    Only colours and the live view need control characters. `Display` writes these to `inner`.
+    Only colors and the live progress need control characters, so `Display` writes those directly to `inner`.
     """
 
     def __init__(self, inner: TextIO) -> None:
@@ -83,7 +83,7 @@ def finish(code: int, output: TolerantStream) -> int:
     sys.stdout.flush()
     if output.failure is None:
         return code
-    sys.stderr.write(f"acked: standard output can't be written: {output.failure.strerror}\n")
+    sys.stderr.write(f"acked: standard output cannot be written: {output.failure.strerror}\n")
     return ExitCode.ERROR if code in (ExitCode.PASSED, ExitCode.INCONCLUSIVE) else code
 
 

@@ -121,7 +121,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     )
     findings = sorted(_findings(nightly_run, after), key=lambda each: (each.known is not None, -each.runs))
     sure = {
-        name: confidence.of(run.summary for run in each)
+        name: confidence.from_runs(run.summary for run in each)
         for name, each in runs.items()
         if each and not each[0].provoked
     }

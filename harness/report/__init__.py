@@ -1,1 +1,1 @@
-"""Results for people and for other programs: pages, charts, text, JUnit."""
+"""Renders the results of runs and batches as HTML pages, charts, plain text, Markdown and JUnit XML."""

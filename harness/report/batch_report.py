@@ -1,4 +1,4 @@
-"""Writes the reports of a batch: a page, JUnit XML and a Markdown summary."""
+"""Writes the reports of a batch of runs: an HTML page, JUnit XML and a Markdown summary."""
 
 import re
 import shlex
@@ -39,7 +39,7 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         commands.append(
             (
                 "Run what failed again",
-                batch_text.again(Path(result.directory, result.failed_scenarios_directory)),
+                batch_text.rerun_command(Path(result.directory, result.failed_scenarios_directory)),
             )
         )
     return pages.render(

@@ -1,6 +1,6 @@
-"""What a batch came to, as the sections that the terminal and the Markdown summary share.
+"""Formats the result of a batch of runs as sections of text, for the terminal, Markdown and the HTML page.
 
-Puts what the probe has measured beside what was guaranteed, in words that all reports share.
+This includes the results of the probe, a run that measures which copies of a write exist when it is acknowledged.
 """
 
 import os
@@ -23,15 +23,15 @@ from harness.report import overview, summary_text
 from harness.text import plural
 
 SCREEN_LINES = 20
-"""A short summary has at most this many lines of sections."""
+"""The maximum total number of lines in the sections of a short summary."""
 
-ANSWER = "Which failures lose acknowledged writes"
+ANSWER = "Which scenarios lose acknowledged writes"
 
 _SECTION_LINES = 5
 
 
 def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections that say what loses writes, and what was not asked. No summary shortens them."""
+    """Yield the main sections: which scenarios lose writes, and what was not tested. They are never shortened."""
     yield from [section(result.probes)] if result.probes else ()
     yield from _losses(result, directory)
     yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
@@ -54,7 +54,7 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
 
 
 def setup(config: ConfigAnswer) -> str:
-    """Say which mode a configuration means, and who fails over."""
+    """Describe the mode that a configuration implements, and what performs its failovers."""
     return (
         f"Mode {config.mode}: an acknowledged write must be {config.guarantee}. "
         f"Failover by {config.failover_by}."
@@ -62,19 +62,19 @@ def setup(config: ConfigAnswer) -> str:
 
 
 def caveats(result: BatchResult) -> tuple[str, ...]:
-    """Return the warnings that stand beside the verdict."""
+    """Return the warnings that are shown next to the verdict."""
     return result.configuration.warnings if result.configuration else ()
 
 
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
-    """Yield the lines of an explanation, each with its label. Causes with the same change stand together."""
+    """Yield the lines of an explanation as (label, text). Causes that need the same change are grouped."""
     for change in dict.fromkeys(cause.change for cause in explanation.causes):
         for cause in (each for each in explanation.causes if each.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
             yield from [("log", cause.log)] if cause.log else ()
         yield "change", change or "no setting prevents this"
     if not explanation.causes:
-        yield "why", "Acked knows no setting behind this; the page of the run has the explanation"
+        yield "why", "no known setting causes this; see the run's page for an explanation"
     elif any(cause.change for cause in explanation.causes):
         yield (
             ("tried", explanation.trial) if explanation.trial else ("untried", "no run has tried the change")
@@ -82,7 +82,7 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections after the answer that have content. Their paths start with `directory`."""
+    """Yield the nonempty sections that follow the main ones. Paths in them start with `directory`."""
     unchecked = [_test_cases_alike(group, directory) for group in overview.to_look_at(result)]
     for section in (
         *(
@@ -90,7 +90,7 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
             for each in result.findings
             if not _is_explained(each, result.configuration)
         ),
-        Section("Gaps that rule out a pass", result.gaps),
+        Section("Gaps that prevent a pass", result.gaps),
         Section("Test cases to look at", tuple(unchecked)),
         *result.sections,
         Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result)))),
@@ -100,7 +100,7 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
 
 
 def tables(result: BatchResult) -> Iterator[Section]:
-    """Yield what only a reader with room for it gets: the figures of the test cases, and how much they prove."""
+    """Yield the sections that a short summary omits: the comparisons of backends and modes, and the confidence."""
     examples = overview.examples(result.test_cases)
     if backends := compared_backends(examples):
         rows = (
@@ -116,7 +116,7 @@ def tables(result: BatchResult) -> Iterator[Section]:
 
 
 def all_test_cases(result: BatchResult) -> Section:
-    """Return the table of the test cases. The figures are those of each test case's example."""
+    """Return the table of all test cases. Each row shows the statistics of one representative run."""
     columns = ("test case", "verdict", "runs", *summary_text.STATISTICS)
     groups = result.answer.groups if result.answer else {}
     by_heading: dict[str, list[tuple[str, ...]]] = {heading: [] for heading in groups}
@@ -135,7 +135,7 @@ def all_test_cases(result: BatchResult) -> Section:
 
 
 def one_screen(full: Iterable[Section]) -> Iterator[Section]:
-    """Shorten sections to `SCREEN_LINES` in all. Tables are left out."""
+    """Shorten the sections to a total of `SCREEN_LINES` lines. Tables are omitted."""
     wanted = [each for each in full if each.lines]
     room = SCREEN_LINES
     for number, section in enumerate(wanted):
@@ -156,27 +156,30 @@ def size(shortest: Counterexample) -> str:
 
 
 def shrinking(shortest: Counterexample) -> str:
-    """Say how far a finding was shrunk, and how often the result repeats."""
+    """Describe how far a finding was shrunk, and how often the shrunk scenario reproduced it."""
     text = f"{'Shrunk to' if shortest.complete else 'The shortest so far has'} {size(shortest)}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
 
 
-def where(finding: BatchFinding) -> str:
-    """Say in which runs a finding occurred, and what it lost."""
+def describe_occurrences(finding: BatchFinding) -> str:
+    """Describe the runs in which a finding occurred, and the number of writes that they lost."""
     named = finding.seeds[: overview.MOST_NAMED]
     seeds = f"seed{'s' * (len(named) > 1)} {', '.join(map(str, named))}" + ", …" * (finding.runs > len(named))
     lost = f", which lost {plural(finding.lost, 'acknowledged write')}" if finding.lost else ""
     return f"In {plural(finding.runs, 'run')} of {finding.system or 'the system'} ({seeds}){lost}"
 
 
-def again(path: Path) -> str:
+def rerun_command(path: Path) -> str:
     """Return the command that runs a scenario file, or all those in a directory."""
     return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix == ".yaml" else "/*.yaml")
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
-    """An explanation of lost writes does not mention the other violations of its run, nor any shrinking."""
+    """Return whether the explanations of the configuration make a separate section for this finding redundant.
+
+    An explanation of lost writes mentions neither the run's other violations nor a shrunk counterexample.
+    """
     explanations = config.explanations if config else ()
     explained = {each.test_case for each in explanations if finding.lost or not each.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
@@ -184,11 +187,11 @@ def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
 
 def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str]:
     yield f"{finding.title}. {finding.sentence}".strip()
-    yield f"{where(finding)}. Test cases: {overview.some(finding.test_cases)}."
+    yield f"{describe_occurrences(finding)}. Test cases: {overview.first_names(finding.test_cases)}."
     if finding.notes:
         yield " ".join(finding.notes)
     if shortest := finding.shortest:
-        yield f"{shrinking(shortest)}. Again: {again(directory / shortest.file)}"
+        yield f"{shrinking(shortest)}. Again: {rerun_command(directory / shortest.file)}"
     if (run := (shortest and shortest.run) or finding.example.directory) and (home / run).is_dir():
         yield f"Page: {os.path.normpath(directory / run / 'report.html')}"
 
@@ -199,14 +202,16 @@ def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> 
     if run and run.first_try:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_try(run.first_try)
     kept = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
-    return f"{overview.some([each.name for each in test_cases])}: {test_case.state.outcome}: {text}{kept}"
+    return (
+        f"{overview.first_names([each.name for each in test_cases])}: {test_case.state.outcome}: {text}{kept}"
+    )
 
 
 def _confidence(result: BatchResult) -> Iterator[str]:
     shared = overview.shared_weaknesses(result.confidence)
-    for name, sure in result.confidence.items():
-        own = (each for each in sure.weaknesses if each not in shared)
-        yield " ".join((f"{name}: {sure.sentence or sure.tally}.", *own))
+    for name, estimate in result.confidence.items():
+        own = (each for each in estimate.weaknesses if each not in shared)
+        yield " ".join((f"{name}: {estimate.sentence or estimate.tally}.", *own))
     if shared:
         yield " ".join(("All of them:", *shared))
 
@@ -224,15 +229,16 @@ TITLE = "What an acknowledgement waits for"
 
 _LIMIT = (
     "The probe can refute a guarantee, not prove it: a server may wait for the wrong flush. "
-    "Crashes test that."
+    "The crash scenarios test for that."
 )
 _MORE = (
-    "More than the guarantee is no finding: a node that is stuck in one flush may confirm nothing meanwhile."
+    "Waiting for more than is guaranteed is not a finding: "
+    "a node that is blocked in a flush may confirm nothing."
 )
 
 
 def section(probes: Sequence[ProbeAnswer]) -> Section:
-    """Return a small table for each probe, and then the notes."""
+    """Return the section on the probes: a table of their measurements, followed by conclusions and notes."""
     rows: list[tuple[str, ...]] = []
     for probe in probes:
         for index, each in enumerate(probe.measurement.copies):
@@ -243,7 +249,7 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
 
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
-    """Say how each system behaves, and when its primary stops waiting."""
+    """Yield each probe's conclusion, and when the primary stops waiting for unavailable replicas."""
     usual = [each for each in probes if probes[1:] and _is_as_guaranteed(each)]
     if usual:
         yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."
@@ -256,7 +262,7 @@ def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
 
 
 def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
-    """Yield what a reader must know about all these measurements, each once."""
+    """Yield the limitations of the measurements, without duplicates."""
     copies = [each for probe in probes for each in probe.measurement.copies]
     yield from dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
     yield from dict.fromkeys(f"{each.rstrip('.')}." for probe in probes for each in probe.measurement.caveats)

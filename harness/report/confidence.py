@@ -1,8 +1,9 @@
-"""Says how much "nothing was lost" proves, for one run or many, and what weakens the proof.
+"""Estimates how much confidence runs without lost writes justify, and lists what weakens the evidence.
 
-The trials are failovers, not writes: one bad failover loses many writes at once, and most writes are never at
-risk. If n independent trials show no failure, the probability of a failure is below 3/n with 95 % confidence. This
-is the rule of three (Hanley and Lippman-Hand, 1983). It is always a little weaker than the exact bound.
+Each failover counts as one trial. Writes do not count as trials, because one bad failover loses many writes at
+once, and most writes are never at risk. If none of n independent trials loses a write, the probability of a loss
+is below 3/n with 95% confidence. This is the rule of three (Hanley and Lippman-Hand, 1983), which is always
+slightly more conservative than the exact bound.
 """
 
 from collections import Counter
@@ -16,20 +17,21 @@ from harness.text import plural
 from harness.verdict import Verdict
 
 FEWEST_FAILOVERS = 10
-"""With fewer failovers, the bound says next to nothing and is left out."""
+"""With fewer failovers, the bound is too weak to be useful and is omitted."""
 
 SHORT_S = 60.0
-"""Runs are short if the clients worked for less than this in each of them."""
+"""If the clients were active for less than this in every run, the report warns that the runs were short."""
 
 
-def of(runs: Iterable[RunSummary]) -> Confidence:
-    """Return the confidence of runs. Pass all runs of one system in one mode, whatever their verdicts.
+def from_runs(runs: Iterable[RunSummary]) -> Confidence:
+    """Return the confidence that the runs justify. Pass all runs of one system and mode, whatever their verdicts.
 
-    A loss or a violation in any run rules out the bound. A run without a verdict adds no failover to it.
+    If any run has a loss or a violation, no bound is given. Failovers of inconclusive runs and of runs that ended
+    in an error do not count toward the bound.
     """
     runs = tuple(runs)
-    judged = [run for run in runs if run.lost or (run.looked_for and _decided(run))]
-    counted = _each_seed_once(judged)
+    checked = [run for run in runs if run.lost or (run.looked_for and _has_verdict(run))]
+    counted = _each_seed_once(checked)
     writes, lost = sum(run.looked_for for run in counted), sum(run.lost or 0 for run in counted)
     failovers = sum(run.failovers for run in counted)
     tally = f"{lost:,} of {writes:,} writes lost over {plural(failovers, 'failover')}"
@@ -48,8 +50,10 @@ def of(runs: Iterable[RunSummary]) -> Confidence:
     elif clean and counted:
         weaknesses.append("No failover counted, so nothing shows what a failover would lose.")
     if lost_at_first:
-        weaknesses.append(f"First tries that do not count here lost {plural(lost_at_first, 'write')}.")
-    if repeated := len(judged) - len(counted):
+        weaknesses.append(
+            f"First attempts, which are not counted here, lost {plural(lost_at_first, 'write')}."
+        )
+    if repeated := len(checked) - len(counted):
         weaknesses.append(f"{plural(repeated, 'simulated run')} repeated a seed and did not count.")
     return Confidence(
         writes=writes,
@@ -62,10 +66,10 @@ def of(runs: Iterable[RunSummary]) -> Confidence:
 
 
 def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
-    """Return the confidence of each mode of a verification. Different systems are never added up.
+    """Return the confidence for each mode of a verification. Different systems are never combined.
 
-    If a mode has test cases in the matrix, its cases that pass don't count. Cases have settings of their own,
-    and many are built to lose writes.
+    If a mode has test cases in the matrix, its passing example scenarios are not counted, because they have their
+    own settings and many are designed to lose writes.
     """
     systems = Counter(
         mode
@@ -84,25 +88,27 @@ def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
 
 def _of_mode(test_cases: Sequence[RunSummary]) -> Confidence:
     if not any(test_case.fault for test_case in test_cases):
-        return of(test_cases)
+        return from_runs(test_cases)
     examples = [
         test_case
         for test_case in test_cases
         if test_case.fault is None and test_case.verdict is Verdict.PASSED
     ]
-    found = of(test_case for test_case in test_cases if test_case not in examples)
+    found = from_runs(test_case for test_case in test_cases if test_case not in examples)
     if losing := [test_case.name for test_case in examples if test_case.lost]:
-        note = f"The count leaves out the cases, which had permitted losses in {', '.join(losing)}."
+        note = (
+            f"The count leaves out the example scenarios, which had permitted losses in {', '.join(losing)}."
+        )
         return replace(found, weaknesses=(*found.weaknesses, note))
     return found
 
 
-def _decided(run: RunSummary) -> bool:
+def _has_verdict(run: RunSummary) -> bool:
     return run.verdict in (Verdict.PASSED, Verdict.FAILED)
 
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
-    """Keep one simulated run of each seed: the run with the most failovers. No distinct loss is dropped."""
+    """Keep one simulated run per seed and number of lost writes, preferring the run with the most failovers."""
     simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]
@@ -111,7 +117,7 @@ def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
 def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     for count, what in (
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
-        (sum(not run.skipped and not _decided(run) for run in runs), "could not be judged"),
+        (sum(not run.skipped and not _has_verdict(run) for run in runs), "could not be checked"),
         (sum(run.flaky for run in runs), "passed only at the retry"),
         (sum(is_simulator(run.backend) for run in runs), "used simulated machines"),
     ):
@@ -130,7 +136,10 @@ def _of_faults(runs: Sequence[RunSummary]) -> Iterator[str]:
     for names, what in (
         ([name for run in runs for name in run.faults.skipped], "skipped"),
         ([name for run in runs for name in run.faults.idle], "idle, with nothing to act on"),
-        ([name for run in runs for name in run.faults.unproved], "not proved to have acted and healed"),
+        (
+            [name for run in runs for name in run.faults.unproved],
+            "not confirmed to have taken effect and healed",
+        ),
     ):
         if names:
             verb = "was" if len(names) == 1 else "were"

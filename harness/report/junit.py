@@ -1,11 +1,13 @@
-"""JUnit XML, for continuous integration. A run or a test case is a test case, whose message is the finding.
+"""Formats results as JUnit XML for continuous integration.
+
+A single run, or each test case of a batch, becomes one `testcase` element. The outcomes map as follows:
 
 passed        a passed test case, with the checks as its output
 flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
 failed        a failure of type `failed`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
-skipped       a skipped test case, with the reason; so is a test case that waits, does not apply, or shows only
-              known findings
+skipped       a skipped test case, with the reason. This also covers test cases that are waiting for their turn,
+              are not applicable, or have only known findings
 error         an error: the harness or a node failed
 """
 
@@ -67,7 +69,7 @@ def _case(
     *,
     seconds: float,
 ) -> ET.Element:
-    """Return a test case, which is skipped if it has no verdict."""
+    """Return a `testcase` element. It is marked as skipped if `verdict` is None."""
     element = _element("testcase", classname=classname, name=name, time=f"{seconds:.3f}")
     if verdict is None:
         child = _element("skipped", message=message)
@@ -92,7 +94,7 @@ def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
 
 
 def _details(result: RunSummary, message: str) -> Iterator[str]:
-    """Yield the body of a test case. It repeats the message, because GitLab does not show that."""
+    """Yield the body of a test case. It repeats the message, because GitLab does not show that attribute."""
     yield message
     for cause in result.causes:
         yield ""

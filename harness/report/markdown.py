@@ -1,6 +1,7 @@
-"""Markdown summaries, for the summary of a GitHub job or for a comment.
+"""Formats results as Markdown, for a GitHub job summary or a comment.
 
-A summary has no links, because the pages are not at hand where it is shown. All text passes through `text`.
+A summary contains no links, because the HTML reports are not reachable from there. The function `text` escapes
+all values.
 """
 
 import re
@@ -27,7 +28,7 @@ _ACTIVE = re.compile(
     r"|(?P<tick>`)|[\\*\[\]<>|&~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]|(?<=\d)[.)](?= |$)",
     re.IGNORECASE,
 )
-"""What Markdown would interpret. GitHub makes links and mentions even of escaped text, but never of code."""
+"""Matches Markdown syntax. GitHub turns even escaped text into links and mentions, so those are set as code."""
 
 
 def text(value: object) -> str:
@@ -61,11 +62,13 @@ def title(verdict: Verdict, headline: str) -> str:
 
 
 def document(blocks: Iterable[str]) -> bytes:
-    """Join blocks of Markdown. A summary that GitHub would drop is cut at the end of a line, and says so."""
+    """Join blocks of Markdown. Output above `MOST_BYTES` is truncated at the end of a line, with a notice."""
     data = "\n\n".join(filter(None, blocks)).encode() + b"\n"
     if len(data) <= MOST_BYTES:
         return data
-    return data[:MOST_BYTES].rpartition(b"\n")[0] + b"\n\nThe summary is cut here. The report has the rest.\n"
+    return (
+        data[:MOST_BYTES].rpartition(b"\n")[0] + b"\n\nThe summary is truncated. The report has the rest.\n"
+    )
 
 
 def of_run(run: RunSummary) -> bytes:
@@ -73,15 +76,15 @@ def of_run(run: RunSummary) -> bytes:
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.backend, f"seed {run.seed}")))
     statistics = table(summary_text.STATISTICS, [summary_text.statistics(run)]) if run.checks else ""
-    found = confidence.of([run])
-    sure = "### Confidence", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
+    found = confidence.from_runs([run])
+    estimate = "### Confidence", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
-    return document((*_causes(run, about), remarks, statistics, outages, *sure, *_checks(run)))
+    return document((*_causes(run, about), remarks, statistics, outages, *estimate, *_checks(run)))
 
 
 def of_batch(result: BatchResult) -> bytes:
-    """Return the summary of a batch. Its paths start at the directory of results."""
+    """Return the summary of a batch. Paths in it are relative to the results directory."""
     directory = Path(Path(result.directory).name)
     sections = (
         *batch_text.answer(result, directory),
@@ -95,7 +98,7 @@ def of_batch(result: BatchResult) -> bytes:
             bullets(f"Warning: {each}" for each in batch_text.caveats(result)),
             text(result.about),
             *(block for section in sections for block in _section(section)),
-            *folded(test_cases.title, table(test_cases.columns, test_cases.rows)),
+            *collapsed(test_cases.title, table(test_cases.columns, test_cases.rows)),
         )
     )
 
@@ -123,9 +126,9 @@ def _checks(result: RunSummary) -> Sequence[str]:
         (check.checker, f"{SYMBOLS[check.verdict] if check.verdict else ''} {check.outcome}", check.reason)
         for check in result.checks
     ]
-    return folded("Checks", table(("Check", "Verdict", "Summary"), rows)) if rows else ()
+    return collapsed("Checks", table(("Check", "Verdict", "Summary"), rows)) if rows else ()
 
 
-def folded(label: str, block: str) -> Sequence[str]:
-    """Return blocks that show only the label until the reader opens them."""
+def collapsed(label: str, block: str) -> Sequence[str]:
+    """Wrap a block in a collapsed `details` element with the given label."""
     return f"<details><summary>{label}</summary>", block, "</details>"

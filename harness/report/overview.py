@@ -1,4 +1,4 @@
-"""What a run or a batch came to, in the words that the page, the terminal, Markdown and JUnit share."""
+"""Builds the headlines and short descriptions of results that all report formats share."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -11,18 +11,18 @@ from harness.text import brief, first_few, plural
 from harness.verdict import Verdict
 
 MOST_NAMED = 3
-"""A count in the headline names at most this many of its test cases."""
+"""The maximum number of test cases that a headline names after a count."""
 
 LONG_WAIT_S = 8.0
-"""Only the page of its run mentions a shorter wait."""
+"""Waits of at least this length appear in the batch report. Shorter waits appear only on the run's page."""
 
 EXPECTATIONS = "expectations"
-"""The name of the check of a scenario's `expect`."""
+"""The name of the checker that evaluates a scenario's `expect` field."""
 
 _WHAT_HAPPENED = {
     TestCaseState.FAILING: "broke {its} guarantee",
     TestCaseState.ERROR: "ended in an error",
-    TestCaseState.INCONCLUSIVE: "could not be judged",
+    TestCaseState.INCONCLUSIVE: "{was} inconclusive",
     TestCaseState.NOT_RUN: "{was} not run",
     TestCaseState.SKIPPED: "{was} skipped",
     TestCaseState.KNOWN: "showed only known findings",
@@ -32,8 +32,8 @@ _WHAT_HAPPENED = {
 }
 
 
-def kept(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
-    """Return "62 of 63 kept their guarantee". `what` names what is counted."""
+def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
+    """Return a phrase such as "62 of 63 kept their guarantee". `what` is an optional noun, such as "run"."""
     test_cases = [test_case for test_case in test_cases if test_case.state is not TestCaseState.INAPPLICABLE]
     passed = sum(test_case.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for test_case in test_cases)
     total = plural(len(test_cases), what) if what else len(test_cases)
@@ -41,7 +41,7 @@ def kept(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
 
 
 def troubles(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
-    """Yield a part like "1 could not be judged: sync-kill" for each way in which test cases did not simply pass."""
+    """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
     for test_case in sorted(
         test_cases, key=lambda test_case: (test_case.state.rank(), _only_unexpected(test_case))
@@ -55,12 +55,12 @@ def troubles(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[s
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")
-        named = "" if how in unnamed else f": {some(names)}"
+        named = "" if how in unnamed else f": {first_names(names)}"
         yield f"{plural(len(names), what) if what else len(names)} {how.format(its=its, was=was)}{named}"
 
 
-def some(names: Sequence[str]) -> str:
-    """Return the first few names, and the number of the others."""
+def first_names(names: Sequence[str]) -> str:
+    """Return the first few names, followed by the number of remaining names."""
     return first_few(names, MOST_NAMED)
 
 
@@ -72,12 +72,12 @@ def _only_unexpected(test_case: TestCaseResult) -> bool:
 
 
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
-    """Return the example of each test case that has one, under the name of the test case."""
+    """Return each test case's representative run, if it has one, renamed after the test case."""
     return [replace(test_case.example, name=test_case.name) for test_case in test_cases if test_case.example]
 
 
 def to_look_at(result: BatchResult) -> list[list[TestCaseResult]]:
-    """Return the test cases that did not simply pass and that no finding explains, in groups of equals."""
+    """Return the test cases that need attention and that no finding explains, grouped by state and headline."""
     explained = {name for finding in result.findings for name in finding.test_cases}
     groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
     for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
@@ -98,7 +98,7 @@ def inapplicable(result: BatchResult) -> Section:
 
 
 def waits(result: BatchResult) -> Section:
-    """Return the section on primaries that blocked for long. A later timeout would have stayed hidden."""
+    """Return the section that lists how long primaries blocked. A longer timeout would not have been detected."""
     lines = (
         f"{run.name}: {fact.text}"
         for run in examples(result.test_cases)
@@ -109,8 +109,8 @@ def waits(result: BatchResult) -> Section:
 
 
 def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:
-    """Return what weakens the confidence of every mode, so that a report of several modes says it once."""
-    lists = [sure.weaknesses for sure in by_mode.values()]
+    """Return the weaknesses that all modes have in common, so that a report can list them only once."""
+    lists = [estimate.weaknesses for estimate in by_mode.values()]
     return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
 
 
@@ -120,7 +120,7 @@ def why(result: RunSummary) -> str:
 
 
 def headline(result: RunSummary) -> str:
-    """Return the headline that stands beside the outcome. Long values are shortened, except in an error."""
+    """Return the headline that is shown next to the outcome. Long values are shortened, except in an error."""
     if result.skipped:
         return result.skipped
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)

@@ -1,7 +1,8 @@
-"""What all pages share: the template engine and the symbols of the verdicts.
+"""Renders the HTML templates of all report pages.
 
-A page makes no request. The template engine escapes all text that comes from a system, a scenario or a history.
-A template lists its script files in `scripts`, and the content security policy admits only those, by their hashes.
+A page is self-contained and makes no network requests. The template engine escapes all text that comes from a
+system, a scenario or a history. A template lists its script files in `scripts`, and the content security policy
+allows only those scripts, identified by their hashes.
 """
 
 import base64
@@ -28,7 +29,7 @@ SYMBOLS: Mapping[Verdict, str] = {
     Verdict.ERROR: "!",
     Verdict.FAILED: "✘",
 }
-"""Symbols distinguish the verdicts for readers who can't rely on colour."""
+"""Symbols distinguish the verdicts for readers who cannot rely on color."""
 
 _TIMELINE_SCRIPTS = (
     "uplot/uPlot.iife.min.js",
@@ -42,7 +43,7 @@ def render(template: str, **values: object) -> str:
 
 
 class _SharedTemplates(jinja2.BytecodeCache):
-    """Lets the runs of one command compile each template only once."""
+    """A bytecode cache that the runs of one command share, so that each template is compiled only once."""
 
     def load_bytecode(self, bucket: Bucket) -> None:
         bucket.bytecode_from_string(sharing.recall(f"template {bucket.key}") or b"")
@@ -96,7 +97,7 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
-    """Return the findings that a cause folds, by checker."""
+    """Return the findings that are grouped under a cause, by checker."""
     folded, found = set(cause.findings), {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
         found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in folded]
@@ -104,6 +105,6 @@ def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
-    """Return the findings of the check with this number that no cause folds."""
+    """Return the findings of a check that belong to no cause. `number` is the check's index in the result."""
     folded = {place for cause in causes for place in cause.findings}
     return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]

@@ -1,6 +1,6 @@
 """Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary.
 
-Where a run's page leads: to the run's files, back to its batch, and to the commands that repeat the run.
+The page links to the run's files and to its batch, and lists the commands that reproduce the run.
 """
 
 import os
@@ -38,7 +38,7 @@ _MAIN_FILES = {
 
 
 class PageLink(Struct, frozen=True):
-    """A relative address, and the text that stands for it."""
+    """A relative URL and its link text."""
 
     href: str
     text: str
@@ -82,9 +82,9 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
         str(file if (file := directory / _MAIN_FILES["scenario"]).is_file() else directory),
     ]
     yield "Run the scenario again", shlex.join(again)
-    yield "Judge the recording again", check_command(directory, scenario)
+    yield "Check the recording again", check_command(directory, scenario)
     backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
-    # A simulation repeats itself. Other machines need the user's hosts, virtual machines or database.
+    # Repeating a simulation gives the same result, and the other backends need the user's hosts, VMs or database.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
         backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
@@ -116,7 +116,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
     @property
     def elects(self) -> bool:
-        """Whether Acked sees how a new primary is chosen. Behind an endpoint it does not."""
+        """Whether Acked can observe how a new primary is chosen. It cannot if it has only client endpoints."""
         return self.scenario is not None and not assembly.is_endpoints(self.scenario.backend)
 
 
@@ -132,7 +132,7 @@ def write_run(recording: Recording, result: RunResult | None = None) -> Path:
 
 def render_run(page: RunPage) -> str:
     """Return the page of a run."""
-    certain = confidence.of([summary.summarise(page.result, directory=None)])
+    certain = confidence.from_runs([summary.summarise(page.result, directory=None)])
     return pages.render(
         "run.html",
         page=page,
@@ -158,7 +158,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
         timeline = build.of_run(recording, result, system)
         if system and result.verdict is Verdict.FAILED:
             try:
-                chart = sequence.of(recording, result.causes)
+                chart = sequence.build_chart(recording, result.causes)
             except (AckedError, OSError) as error:  # the page is useful without the chart
                 sequence_error = str(error)
     return RunPage(

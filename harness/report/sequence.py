@@ -1,11 +1,8 @@
-"""The sequence chart of a run: time goes down, with one column for the clients and one for each node.
+"""Builds the sequence chart of a run, and formats it as text.
 
-The chart folds events that a node repeats. Of a long run it shows the rows around the faults and around the steps
-of the gravest cause.
-
-The wording of the rows of a sequence chart: operations, what nodes reported, and faults.
-
-Formats a sequence chart as text, with the violations below it.
+In the chart, time runs downward, with one column for the clients and one for each node. The rows are client
+operations, node events and faults. Repeated node events are collapsed. For a long run, the chart shows only the
+rows near the faults and near the steps that explain the most severe violation.
 """
 
 import sys
@@ -42,20 +39,20 @@ MOST_VALUES: Final = 12
 
 
 class Row(Struct, frozen=True, kw_only=True):
-    """An event in the column `who`, or across all columns if `who` is None.
-
-    `kind` is the CSS class: `call`, `ok`, `fail`, `info`, `lost`, `wrong`, `read`, `fault`, `decisive`, or for
-    node events `routine` or `major`. `marks` point out the row's part in a violation.
-    """
+    """One event in the chart."""
 
     at_ns: int
     who: str | None
+    """The column: a node's name or `CLIENTS`. If it is None, the row spans all columns."""
     kind: str
+    """The CSS class: `call`, `ok`, `fail`, `info`, `lost`, `wrong`, `read`, `fault`, `decisive`, or for node
+    events `routine` or `major`."""
     text: str
     operation: int | None = None
     injection: int | None = None
-    """The injection that starts or ends in this row."""
+    """The id of the injection that starts or ends in this row."""
     marks: tuple[str, ...] = ()
+    """Notes that explain the row's role in a violation."""
 
 
 def operation_rows(history: Iterable[Operation], workload: Workload, stopped_ns: int | None) -> Iterator[Row]:
@@ -199,23 +196,23 @@ T = TypeVar("T")
 MOST_ROWS: Final = 80
 """A run with up to this many rows is shown in full."""
 EXCERPT_ROWS: Final = 36
-"""The number of rows that remain of a longer run."""
+"""The number of rows that are shown for a longer run."""
 MOST_EVENTS: Final = 20_000
 """If there are more operations or node events than this, only those near the explanation become rows."""
 MOST_FAULTS: Final = 5
-"""The chart marks at most this many faults of a cause, and adds as many that are near the explanation."""
+"""The chart marks at most this many faults of a cause, and shows as many faults near the explanation."""
 MOST_REPEATS: Final = 5
-"""The chart folds an event that a node reports more often than this."""
+"""A node event that occurs more often than this is collapsed."""
 
 
 class Gap(Struct, frozen=True, kw_only=True):
-    """Omitted rows. They are not counted in a very long run."""
+    """A placeholder for omitted rows. `rows` is their number, or None in a very long run."""
 
     rows: int | None
 
     @property
     def text(self) -> str:
-        """The words that stand for the rows."""
+        """The text that is shown in place of the rows."""
         return f"{'rows' if self.rows is None else plural(self.rows, 'row')} left out"
 
 
@@ -227,8 +224,8 @@ class Chart(Struct, frozen=True, kw_only=True):
     violations: tuple[RootCause, ...]
 
 
-def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
-    """Return the chart of a judged run; raises DamagedError or UsageError if the recording can't be read."""
+def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
+    """Return the chart of a checked run. Raises DamagedError or UsageError if the recording cannot be read."""
     violations = tuple(cause for cause in causes if cause.verdict is Verdict.FAILED)
     moments_ns = [step.at_ns for cause in violations[:1] for step in cause.steps if step.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
@@ -247,7 +244,7 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         called = _nearest(operations, attrgetter("call_ns"), centres_ns)
         returned = _nearest(operations, lambda op: op.return_ns or op.call_ns, centres_ns)
         operations = recording.history.with_ids(op.id for op in (*cited, *called, *returned))
-        stopped_ns = None  # a part of the final reads would look like a node's whole state
+        stopped_ns = None  # A subset of the final reads would be mistaken for a node's whole state.
         events = _nearest(events, attrgetter("at_ns"), centres_ns)
     rows = [
         *faults,
@@ -256,8 +253,8 @@ def of(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     ]
     rows.sort(key=lambda row: row.at_ns)
     rows = fold_repeats(rows) if events and not long else rows
-    rows = marked(rows, violations[0]) if violations else rows
-    shown = around(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
+    rows = mark_cause(rows, violations[0]) if violations else rows
+    shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
     return Chart(
         columns=(CLIENTS, *assembly.node_names(recording.scenario.nodes)),
         rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
@@ -277,7 +274,7 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
 
 
 def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequence[int]) -> tuple[T, ...]:
-    """Return more of the items on each side of each centre than an excerpt can show, by time."""
+    """Return the items within `MOST_ROWS` positions of any of the given times, sorted by time."""
     ordered, chosen = sorted(items, key=time_of), set[int]()
     for centre_ns in centres_ns:
         place = bisect_left(ordered, centre_ns, key=time_of)
@@ -285,8 +282,8 @@ def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequen
     return tuple(ordered[place] for place in sorted(chosen))
 
 
-def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
-    """Mark the faults and the operations of a cause in time-sorted rows, and add a row for its decisive step."""
+def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
+    """Mark a cause's faults and operations, and add a row for its decisive step. `rows` must be sorted by time."""
     rows, lost, broken_ns = list(rows), list(ranges(cause.lost)), None
 
     def mark(index: int, text: str) -> None:
@@ -298,7 +295,7 @@ def marked(rows: Sequence[Row], cause: RootCause) -> list[Row]:
             row = Row(at_ns=broken_ns, who=None, kind="decisive", text=brief(step.text))
             insort(rows, row, key=lambda row: row.at_ns)
     faults = dict.fromkeys(cause.injections[1:MOST_FAULTS], "a fault that contributes")
-    faults |= dict.fromkeys(cause.injections[:1], "the fault that matters")
+    faults |= dict.fromkeys(cause.injections[:1], "the fault that caused the violation")
     for index, row in enumerate(rows):
         if row.kind == "ok" and row.operation is not None and _among(lost, row.operation):
             rows[index] = replace(row, kind="lost", text=f"{row.text} (lost)")
@@ -330,7 +327,7 @@ def _among(ascending: Sequence[range], number: int) -> bool:
 
 
 def fold_repeats(rows: Iterable[Row]) -> list[Row]:
-    """Keep only the first two and the last of an event that a node repeats many times."""
+    """Collapse each frequently repeated node event to its first two occurrences and its last."""
     rows = list(rows)
     total = Counter((row.who, row.text) for row in rows if row.kind in ("routine", "major"))
     seen: Counter[tuple[str | None, str]] = Counter()
@@ -345,8 +342,11 @@ def fold_repeats(rows: Iterable[Row]) -> list[Row]:
     return kept
 
 
-def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
-    """Reduce time-sorted rows to `most`: marked rows, final reads, and the rows nearest to moments and faults."""
+def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
+    """Select at most `most` of the time-sorted rows, and replace the rest with gaps.
+
+    Marked rows come first, followed by final reads and the rows nearest to `moments_ns` and to faults.
+    """
     times_ns = [row.at_ns for row in rows]
     cited = {row.operation for row in rows if row.kind == "wrong"}
     pinned = {
@@ -360,9 +360,8 @@ def around(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[R
     faults = sorted(at for at in faults if rows[at].injection in injections)
 
     def far(index: int) -> tuple[bool, int]:
-        nearest = min(
-            _distance(explanation, index), 2 * _distance(faults, index) + 1
-        )  # the explanation gets more room
+        # Distances to faults count double, so that more rows are shown around the explanation.
+        nearest = min(_distance(explanation, index), 2 * _distance(faults, index) + 1)
         return index not in pinned, 1 if rows[index].kind == "read" else nearest
 
     kept = set(sorted(range(len(rows)), key=far)[:most])
@@ -383,7 +382,7 @@ def _distance(centres: Sequence[int], index: int) -> int:
 
 WIDTH: Final = 24
 MOST_EXPLANATIONS: Final = 3
-"""The text tells at most this many causes."""
+"""The text form lists at most this many violations."""
 
 _NARROWEST = 14
 
@@ -392,18 +391,18 @@ _TIME = 11
 
 
 def chart_of(directory: Path) -> Chart:
-    """Judge a recorded run again, and return its chart."""
+    """Check a recorded run again, and return its chart."""
     recording = Recording(directory)
-    return of(recording, run_analysis.analyse(recording).causes)
+    return build_chart(recording, run_analysis.analyse(recording).causes)
 
 
-def drawn(chart: Chart, width: int = sys.maxsize) -> str:
+def format_chart(chart: Chart, width: int = sys.maxsize) -> str:
     """Return a chart as text."""
     return "\n".join([*rows(chart, width), *_violations(chart)]) + "\n"
 
 
 def rows(chart: Chart, width: int) -> Iterator[str]:
-    """Yield the rows of a chart within `width`. If narrow columns would break a word, each row names its node."""
+    """Yield the chart's lines within `width`. If the columns would be too narrow, use a list with node names."""
     each = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
     words = (word for row in chart.rows if isinstance(row, Row) and row.who for word in row.text.split())
     listed = each < WIDTH and each < max((_NARROWEST, *map(len, words)))
@@ -425,13 +424,13 @@ def rows(chart: Chart, width: int) -> Iterator[str]:
 
 
 def _side_by_side(row_texts: Sequence[str], width: int) -> str:
-    return " ".join(bucket.ljust(width) for bucket in row_texts).rstrip()
+    return " ".join(text.ljust(width) for text in row_texts).rstrip()
 
 
 def _violations(chart: Chart) -> Iterator[str]:
     for cause in chart.violations[:MOST_EXPLANATIONS]:
         yield ""
-        yield f"FAILED, says {cause.checker}: {brief(cause.title)}"
+        yield f"FAILED, reported by {cause.checker}: {brief(cause.title)}"
         yield from (f"  {brief(line)}" for line in (cause.sentence, *cause.consequences) if line)
     if len(chart.violations) > MOST_EXPLANATIONS:
         yield ""

@@ -1,6 +1,6 @@
-"""The text summary of a run, and the formats of its figures, which the terminal and the pages share.
+"""Formats the text summary of a run.
 
-The wording of node events, which the timeline and the sequence chart share.
+The functions that format statistics and node events are also used by the HTML pages and their charts.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,12 +24,12 @@ STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
 
 
 def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
-    """Yield a run's summary: the finding, its causes, the figures, the checks and the confidence.
+    """Yield a run's summary: the verdict, its causes, the statistics, the checks and the confidence.
 
-    A `short` summary only names the checks, so that the finding stays on the screen.
+    A `short` summary lists only the names of the checks, so that the verdict does not scroll off the screen.
     """
     # A run that failed before its first write shows only the error.
-    judged = bool(result.checks) and bool(
+    checked = bool(result.checks) and bool(
         result.acknowledged + result.failed_operations + result.unknown or not result.error
     )
     yield from finding(result)
@@ -41,7 +41,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield f"  error: {result.error}"
     if result.interrupted and result.checks:
         yield "  interrupted: the verdict covers only the recorded part"
-    if judged:
+    if checked:
         writes = plural(result.acknowledged, "write")
         yield f"  {writes} acknowledged, {result.failed_operations} failed, {result.unknown} unknown"
         yield f"  {losses(result)}, {plural(result.failovers, 'failover')}"
@@ -52,14 +52,14 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in preconditions(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
         if result.verdict is not Verdict.FAILED:  # a violation needs no statistics
-            sure = confidence.of([summarise(result, directory=None)])
-            yield " ".join((f"  confidence     {sure.sentence or sure.tally}.", *sure.weaknesses))
+            estimate = confidence.from_runs([summarise(result, directory=None)])
+            yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
 
 
 def finding(result: RunResult) -> Iterator[str]:
-    """Yield the verdict with its headline, and then each cause once. `>` marks the step that broke the guarantee."""
+    """Yield the verdict with its headline, and then each cause. `>` marks the step that caused the violation."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
@@ -99,13 +99,13 @@ def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
 
 
 def first_try(first: FirstTry) -> str:
-    """Explain in one line why a run was made twice."""
+    """Explain in one line why a run was retried."""
     host = f"The host was busy: {first.starved}" if first.starved else "Nothing shows that the host was busy"
     return f"The first try ended as {first.verdict}: {brief(first.why).rstrip('.')}. {host}."
 
 
 def saturation(run: RunResult | RunSummary) -> str:
-    """Say that the harness limited the rate, or return "" if it did not."""
+    """Return a note if the harness limited the operation rate, or "" if it did not."""
     if (found := run.saturation) is None:
         return ""
     who = "Acked" if found.cpu > 0.5 else "A busy host"
@@ -131,7 +131,7 @@ def losses(result: RunResult | RunSummary) -> str:
 
 
 def loss(run: RunSummary) -> str:
-    """Say in a few words what a run lost: "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
+    """Summarize a run's losses, for example as "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
     if not run.lost:
         return "nothing lost" if run.lost == 0 else f"losses {NOT_LOOKED_FOR}"
     if run.permitted == run.lost:
@@ -142,7 +142,7 @@ def loss(run: RunSummary) -> str:
 
 
 def stop(run: RunSummary) -> str:
-    """Say for how long writes stopped at most."""
+    """Describe the longest period in which writes stopped."""
     if not run.outages:
         return "writes went on"
     longest = max(run.outages, key=lambda outage: (not outage.ended, outage.seconds))
@@ -155,7 +155,7 @@ def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
 
 
 def left_out(run: RunSummary) -> str:
-    """Name the planned faults that a run did without, or return ""."""
+    """Describe the planned faults that were not injected, or return "" if there are none."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
     parts = [f"the planned fault '{fault}' did not happen" for fault in faults]
     return ", ".join(parts + ["the operator waited for the old primary"] * run.faults.waited)
@@ -179,7 +179,7 @@ def statistics(run: RunSummary) -> Iterator[str]:
 
 
 def outages(found: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Iterator[str]:
-    """Yield a line for each outage, the gravest first."""
+    """Yield a line for each outage. Outages that never ended come first, followed by the longest."""
     listed = sorted(found, key=lambda each: (each.ended, -each.seconds))[:most]
     for each in listed:
         length = (
@@ -191,7 +191,7 @@ def outages(found: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Iterato
 
 
 def rpo(value: Rpo | None) -> str:
-    """Return a recovery point in words."""
+    """Format the amount of lost data (RPO), or return a dash if it is unknown."""
     if value is None:
         return "-"
     if not value.operations:
@@ -218,7 +218,7 @@ def milliseconds(value: float | None) -> str:
 
 
 def describe(event: events.NodeEvent) -> str:
-    """Return what the node did, without the node's name; "" for an event that reports do not show."""
+    """Describe a node event without the node's name. Return "" for an event that the reports do not show."""
     match event:
         case events.Stored(epoch=epoch, first=first, last=last, medium=medium):
             where = "on disk" if medium is events.Medium.DISK else "in memory"

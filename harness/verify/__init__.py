@@ -1,1 +1,1 @@
-"""Every mode against every fault: the matrix and its test cases."""
+"""Implements `acked verify`, which runs each mode in each fault scenario, and `acked system check`."""

@@ -1,8 +1,9 @@
-"""The example comparison of async, semi-sync and sync, filled with the values that a verification measured.
+"""Builds the table that compares the async, semi-sync and sync modes, from the measurements of `acked verify`.
 
-Copies and losses come from the matrix. For the rest, each mode has one test case: its nodes are 2 ms apart, then
-20 ms, and then one replica is slow, and at last dead. Without those delays the modes would differ by less than
-the noise. A value without evidence is "not measured": the contract never fills a gap.
+The numbers of copies and lost writes come from the matrix of modes and fault scenarios. Latency is measured in one
+extra test case per mode. In it, the round-trip time is first 2 ms and then 20 ms. Next, one replica is slowed
+down, and finally it is killed. Without these delays, the differences between the modes would be smaller than the
+noise. A value that no run measured is shown as "not measured", and is never inferred from the mode's contract.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -27,7 +28,7 @@ FEWEST_WRITES = 5
 
 _PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
 _TEST_CASE = "latency"
-# A plan with a condition keeps its order, so a slow injection can't make two measurements overlap.
+# Because the first step has a condition, the steps run in order, and a slow injection cannot make them overlap.
 _NEAR = FaultStep(
     fault="flaky",
     target="all",
@@ -46,7 +47,7 @@ _DEAD = FaultStep(fault="kill", target="$slow", at_s=2.6, for_s=0.8, bind="dead"
 
 
 def plan_test_cases(plan: Plan) -> Iterator[VerifyRun]:
-    """Yield the test cases that only the comparison needs. A plan that names columns, cases or scenarios has none."""
+    """Yield the extra latency test cases. There are none if the user selected specific faults or scenarios."""
     modes = [mode for mode in MODES if not plan.modes or mode in plan.modes]
     if len(modes) < 2 or not plan.by_default or plan.examples or plan.scenarios:
         return
@@ -72,7 +73,7 @@ def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
     return VerifyRun(name=name, test_case=name, scenario=scenario)
 
 
-def of(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
+def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
     """Return the comparison on one backend, or None if the matrix has fewer than two of its modes."""
     matrix = [
         (test_case, result)
@@ -94,7 +95,7 @@ def of(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison 
 
 
 class _Unmeasured(Exception):
-    """The runs don't show a value. The arguments are the reason and, optionally, the name of a test case."""
+    """The runs did not measure a value. The arguments are the reason and, optionally, the name of a test case."""
 
 
 class _ModeRuns(Struct, frozen=True):
@@ -105,16 +106,16 @@ class _ModeRuns(Struct, frozen=True):
     by_name: Mapping[str, RunResult]
 
     def fault_scenario(self, name: str) -> tuple[str, RunResult]:
-        """Return the name and the result of a failure's test case, if it lost writes or passed."""
+        """Return the name and result of a fault scenario's test case, which must have passed or lost writes."""
         for test_case, result in self.matrix:
             if test_case.fault == name and (
                 result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
             ):
                 return test_case.name, result
-        raise _Unmeasured(f"{name} was not applicable")
+        raise _Unmeasured(f"{name} gave no result")
 
     def stretch(self, step: FaultStep) -> tuple[str, Stretch]:
-        """Return the name of a test case, and its writes during a step."""
+        """Return the name of the latency test case, and the statistics of its writes during one fault step."""
         name = f"{self.mode}-{_TEST_CASE}"
         if (result := self.by_name.get(name)) is None:
             raise _Unmeasured("no such test case ran")
@@ -196,8 +197,8 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
 
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
     "Copies at the acknowledgement": _copies,
-    "The primary is lost": lambda runs: _loss(runs, _PRIMARY_DESTROYED),
-    "The primary is lost, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
+    "The primary is destroyed": lambda runs: _loss(runs, _PRIMARY_DESTROYED),
+    "The primary is destroyed, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
     "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
     "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),
     "At 20 ms, with a slow replica": lambda runs: _latency(runs, _SLOW),

@@ -1,7 +1,8 @@
-"""Does an adapter do what Acked relies on? Each of its methods is exercised once, on running servers.
+"""Implements `acked system check`, which tests each method of an adapter against running servers.
 
-A verdict is only as good as the adapter: a kill that leaves the server running hides losses, and a client that
-calls a timeout a failure gets a correct system accused.
+A faulty adapter causes wrong verdicts. For example, a kill that leaves the server running hides lost writes, and a
+client that reports a timeout as a definite failure causes false positives. Each step in `_STEPS` returns a
+description of what worked, or raises an exception that describes the problem.
 """
 
 import asyncio
@@ -26,17 +27,17 @@ from harness.tasks import cancel_and_wait
 from harness.verify.conformance_subject import ANSWER_S, KEY, NotTried, Subject, Wrong, describe
 
 BRIEF_S = 0.2
-"""How long a request gets to reach a server."""
+"""The time that a request is given to reach a server."""
 
 _FIRST_WAITS = 8
-"""A call is cancelled after each of so many turns of the event loop, in which a driver connects and sends."""
+"""Calls are canceled after 1 to this many event loop iterations, while the driver is connecting and sending."""
 
 _FIRST_EPHEMERAL_PORT = 32768
-"""From here on, the kernel chooses a free port for a server that asks for any."""
+"""The start of the range from which the kernel assigns ports. Ports in this range need not be declared."""
 
 
 class StepResult(NamedTuple):
-    """The result of one step. `missing` is for an optional capability, `wrong` for what would spoil verdicts."""
+    """The result of one step. `missing` means an absent optional capability, and `wrong` a bug in the adapter."""
 
     step: str
     state: Literal["ok", "missing", "wrong", "not tried"]
@@ -44,7 +45,7 @@ class StepResult(NamedTuple):
 
 
 class _Alarm(Exception):
-    """A server has died, or has lost its port. The arguments are the step's state and detail."""
+    """A server crashed, or another process took its port. The arguments are the step's state and detail."""
 
 
 class _Missing(Exception):
@@ -56,7 +57,8 @@ async def check_adapter(
 ) -> AsyncIterator[StepResult]:
     """Yield the result of each step. The cluster must be up; the caller tears it down.
 
-    `alarms` receives each death of a server, and the message about a stranger on its port. Both end the check.
+    `alarms` receives an item when a server exits unexpectedly or another process uses its port. Either event ends
+    the check.
     """
 
     async def alarm() -> None:
@@ -93,7 +95,7 @@ async def check_adapter(
 
 
 def _place(error: Exception, system: System) -> str:
-    """Name the last line of the adapter's module that an exception passed, if any."""
+    """Return the innermost location in the exception's traceback that is in the adapter's module, or ""."""
     for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
         if frame.f_globals.get("__name__") == type(system).__module__:
             return f" (in `{frame.f_code.co_name}`, {frame.f_code.co_filename}:{line})"
@@ -119,7 +121,7 @@ async def _ports(subject: Subject) -> str:
     ports = subject.system.ports
     for node, machine in subject.cluster.machines.items():
         listing = await machine.run(["ss", "--no-header", "--listening", "--tcp", "--numeric", "--processes"])
-        # A machine sees only its own processes, so ss names the users of their sockets only.
+        # A machine sees only its own processes, so ss prints "users:" only for the sockets of this machine.
         own = (line.split()[3] for line in listing.stdout.decode().splitlines() if "users:" in line)
         for port in (int(address.rpartition(":")[2]) for address in own):
             if port < _FIRST_EPHEMERAL_PORT and port not in ports.values():
@@ -130,7 +132,7 @@ async def _ports(subject: Subject) -> str:
 async def _write(subject: Subject) -> str:
     reply = await subject.eventually(subject.write)
     if reply.node is None:
-        raise _Missing("a Reply without `node` can't show a failover")
+        raise _Missing("a Reply without `node` cannot show a failover")
     return f"{reply.node} acknowledged an append"
 
 
@@ -145,7 +147,7 @@ async def _read(subject: Subject) -> str:
 async def _lag(subject: Subject) -> str:
     before = await together(subject.system.status(node) for node in subject.nodes)
     if any(status.applied is None for status in before):
-        raise _Missing("without `applied` in the status, Acked can't wait for replicas to catch up")
+        raise _Missing("without `applied` in the status, Acked cannot wait for replicas to catch up")
     await subject.eventually(subject.write)
 
     async def caught_up() -> int:
@@ -160,7 +162,7 @@ async def _lag(subject: Subject) -> str:
 
 
 async def _cancel(subject: Subject) -> str:
-    """Cancel each kind of call while it connects, and while it waits for its answer, as timeouts do in a run."""
+    """Cancel each type of call while it connects and while it waits for a response, as a run's timeouts do."""
 
     async def cancel_after(*waits_s: float) -> None:
         calls = (
@@ -183,23 +185,23 @@ async def _cancel(subject: Subject) -> str:
         await subject.settle()
     except Exception as error:
         raise PluginError(
-            f"the adapter fails since calls were cancelled ({describe(error)}). {CURE}"
+            f"the adapter fails after calls were cancelled ({describe(error)}). {CURE}"
         ) from error
     return "cancelled calls end, and later calls work"
 
 
 async def _waiting(subject: Subject) -> str:
-    """Stop so many replicas that a write lacks one copy, and look for it with each read that must not show it."""
+    """Pause enough replicas to block a write, and check that reads hide the write if the contract requires it."""
     contract = subject.system.contract()
     if contract.copies.count == 1 or contract.reads.visibility is api.Visibility.ON_APPLY:
         return "the contract lets reads show a write that has no other copy"
     await subject.settle()
     primary, element = subject.primary, next(subject.numbers)
     replicas, running = [node for node in subject.nodes if node != primary], contract.copies.count - 2
-    cures = {("get", primary): "`visibility` to `on_apply`"}
+    fixes = {("get", primary): "`visibility` to `on_apply`"}
     if not contract.reads.peek_shows_pending_writes:
-        cures["peek", primary] = "`peek_shows_pending_writes` (in YAML: `eager_peek`)"
-        cures |= {
+        fixes["peek", primary] = "`peek_shows_pending_writes` (in YAML: `eager_peek`)"
+        fixes |= {
             ("peek", node): "`replicas_show_pending_writes` (in YAML: `eager_replicas`)"
             for node in replicas[:running]
             if not contract.reads.replicas_show_pending_writes
@@ -217,22 +219,22 @@ async def _waiting(subject: Subject) -> str:
 
     async with subject.paused(replicas[running:]):
         write = asyncio.ensure_future(subject.call("append", KEY, element, node=primary))
-        shown = await together(itertools.starmap(shows, cures))
+        shown = await together(itertools.starmap(shows, fixes))
         await asyncio.wait({write}, timeout=5 * BRIEF_S * any(shown))  # the answer may be on its way
         ended = write.done()
     await asyncio.wait({write})
     if (write.exception() is None or contract.copies.degrades) and ended:
-        return "the write did not wait for its copies; `acked verify` judges that"
-    for (f, node), cure in itertools.compress(cures.items(), shown):
+        return "the write did not wait for its copies; `acked verify` checks that"
+    for (f, node), fix in itertools.compress(fixes.items(), shown):
         raise Wrong(
-            f"{f} on {node} shows a write that still waits for its copies, which the contract denies: "
-            f"read only committed writes, or set {cure} in the contract"
+            f"{f} on {node} shows a write that still waits for its copies, which the contract forbids: "
+            f"read only committed writes, or set {fix} in the contract"
         )
     return "no read shows a waiting write, unless the contract allows it"
 
 
-async def _time_out(subject: Subject) -> str:
-    """Stop all servers while a client is connected. Its write waits in a socket buffer, and may happen later."""
+async def _write_timeout(subject: Subject) -> str:
+    """Check that a write to paused servers is not reported as failed if it takes effect after they resume."""
     await subject.settle()
     element = next(subject.numbers)
     async with subject.client() as client:
@@ -260,7 +262,7 @@ async def _resume(subject: Subject) -> str:
     try:
         await subject.settle()
     except Exception as error:
-        raise Wrong(f"the cluster fails since its servers were paused: {describe(error)}") from error
+        raise Wrong(f"the cluster fails after its servers were paused: {describe(error)}") from error
     return "writes reach every node again"
 
 
@@ -268,13 +270,15 @@ async def _kill(subject: Subject) -> str:
     node = subject.killed = subject.primary
     machine = subject.cluster.machines[node]
     if not isinstance(machine, api.Killable):
-        raise NotTried("these machines can't kill processes")
+        raise NotTried("these machines cannot kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
         raise Wrong(f"{node} survives a kill: start the server with machine.start, and ask it for its status")
     (read,) = await asyncio.gather(subject.call("peek", [KEY], node=node), return_exceptions=True)
     if isinstance(read, Reply) and subject.system.ports:  # an embedded database needs no server
-        raise Wrong(f"peek on the dead node {node} succeeded: a client of one node must read only that node")
-    return f"{node} is silent after a kill"
+        raise Wrong(
+            f"peek on the killed node {node} succeeded: a client of one node must read only that node"
+        )
+    return f"{node} does not answer after a kill"
 
 
 async def _compare(subject: Subject) -> str:
@@ -323,7 +327,7 @@ async def _rejoin(subject: Subject) -> str:
 
 
 async def _stop(subject: Subject) -> str:
-    if (evidence := await _strike(subject, "stop", _replica(subject) or subject.primary)).remark:
+    if (evidence := await _inject_and_heal(subject, "stop", _replica(subject) or subject.primary)).remark:
         raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
     return f"{evidence.what}. It started again, and has the newest write"
 
@@ -335,7 +339,7 @@ async def _switch_over(subject: Subject) -> str:
     awaited = (await status_of(subject.system, subject.primary)).awaited
     if not (successor := next(iter(awaited), _replica(subject))):
         return "there is no replica to hand over to"
-    return (await _strike(subject, "switchover", successor)).what
+    return (await _inject_and_heal(subject, "switchover", successor)).what
 
 
 def _replica(subject: Subject) -> str | None:
@@ -344,16 +348,16 @@ def _replica(subject: Subject) -> str | None:
     )
 
 
-async def _strike(subject: Subject, name: str, node: str) -> api.Evidence:
+async def _inject_and_heal(subject: Subject, name: str, node: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
-    fault, world = (
+    fault, coordinator = (
         plugins.make(api.Fault, name, {}),
         FaultCoordinator(cluster=subject.cluster, system=subject.system),
     )
     try:
-        evidence, *_ = await fault.inject(world, (node,))
+        evidence, *_ = await fault.inject(coordinator, (node,))
     finally:
-        await fault.heal(world, (node,))
+        await fault.heal(coordinator, (node,))
     await subject.settle()
     if not evidence.shown:
         raise Wrong(evidence.what)
@@ -361,7 +365,7 @@ async def _strike(subject: Subject, name: str, node: str) -> api.Evidence:
 
 
 async def _timeouts(subject: Subject) -> str:
-    """Compare the declared timeouts with a failover. A retry allows for a split vote or a busy host."""
+    """Compare the declared timeouts with a measured failover. One retry allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
     if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
@@ -376,12 +380,12 @@ async def _timeouts(subject: Subject) -> str:
         else "`timeouts` has none"
     )
     if took_s > subject.failover_s or not subject.longest_timeout_s:
-        raise Wrong(f"{took}, but {declared}. Failures would end too early: declare that timeout")
+        raise Wrong(f"{took}, but {declared}. Fault scenarios would end too early: declare that timeout")
     return f"{took}, and {declared}"
 
 
 async def _time_failover(subject: Subject) -> float:
-    """Pause the primary until another node leads. A kill would close connections, and so spare the timeouts."""
+    """Pause the primary and time its replacement. A kill would close connections and so bypass the timeouts."""
     await subject.settle()
     loop = asyncio.get_running_loop()
     others = tuple(node for node in subject.nodes if node != subject.primary)
@@ -397,7 +401,7 @@ async def _time_failover(subject: Subject) -> float:
                     f"declare the timeout in `timeouts`, "
                     "or a manual `failover` in the contract"
                 )
-        # A replaced primary that wakes would test the system's fencing, and not the adapter.
+        # Resuming the old primary would test the system's fencing instead of the adapter.
         if isinstance(machine := subject.cluster.machines[subject.primary], api.Killable):
             await machine.kill()
     await _restart(subject, subject.primary)
@@ -405,14 +409,14 @@ async def _time_failover(subject: Subject) -> float:
 
 
 async def _order(subject: Subject) -> str:
-    """Let one replica miss a write. If `compare` prefers it, Acked would promote it and lose writes itself."""
+    """Check that `compare` ranks a replica lower if it missed a write, so that Acked does not promote it."""
     system, cluster = subject.system, subject.cluster
     manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "`compare` chooses no replica at a failover"
     if not isinstance(cluster, api.Switch):
-        raise NotTried("this network can't be cut")
+        raise NotTried("this network cannot be partitioned")
     behind, ahead = replicas[:2]
 
     async def ordered() -> str:
@@ -470,5 +474,5 @@ _STEPS = (  # the name, the step, and whether the later steps depend on it
     ("switchover", _switch_over, False),
     ("timeouts", _timeouts, False),
     ("order", _order, False),
-    ("timeout", _time_out, False),  # last, because some servers refuse to fail over after a long pause
+    ("timeout", _write_timeout, False),  # last, because some servers refuse to fail over after a long pause
 )

@@ -1,4 +1,7 @@
-"""The running system on which `conformance` checks an adapter. It judges the form of each answer."""
+"""Wraps the running system that `acked system check` tests, and validates the responses of its adapter.
+
+The steps of the check are in `conformance`. This module contains the calls that they share.
+"""
 
 import asyncio
 import contextlib
@@ -20,18 +23,18 @@ ANSWER_S = 5.0
 """How long one call may take. A client's own timeout is tested only if it is shorter."""
 
 PROMOTION_S = 2.0
-"""A failover may take this much longer than two rounds of the longest timeout."""
+"""The time that a failover may take in addition to twice the system's longest timeout."""
 
 KEY = "l0"
-"""The list to which all steps append."""
+"""The key of the list to which all steps append."""
 
 
 class Wrong(Exception):
-    """The adapter does not keep to the interface."""
+    """The adapter does not implement the interface correctly."""
 
 
 class NotTried(Exception):
-    """The machines can't do what the step needs."""
+    """The backend lacks a capability that the step needs."""
 
 
 class Subject:
@@ -50,19 +53,19 @@ class Subject:
         self.watchdog.guard(system)
 
     async def eventually(self, attempt: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
-        """Repeat an attempt until it raises nothing; after the time limit, pass on its error."""
+        """Repeat `attempt` until it succeeds. After the time limit, its exception is propagated."""
         loop = asyncio.get_running_loop()
         end = loop.time() + (within_s or self.recovery_s)
         while loop.time() < end:
             with contextlib.suppress(Exception):
                 return await attempt()
             await asyncio.sleep(0.1)
-            await silences(self.system, self.nodes)  # `route` follows the statuses, which only a run samples
+            await silences(self.system, self.nodes)  # Refresh the node statuses, on which `route` depends.
         return await attempt()
 
     @contextlib.asynccontextmanager
     async def client(self, node: str | None = None) -> AsyncIterator[Any]:
-        """Open a client of one node, or else a routed one."""
+        """Open a client for one node, or a client that routes its own requests if `node` is None."""
         client = self.system.client(node) if node else self.system.routed_client(next(self._processes))
         try:
             yield client
@@ -74,7 +77,7 @@ class Subject:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
         if not (machines := [each for each in named if isinstance(each, api.Pausable)]):
-            raise NotTried("these machines can't be paused")
+            raise NotTried("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
             yield
@@ -134,7 +137,7 @@ class Subject:
                 raise Wrong(f"peek on {node} returned {value!r}, not one list that contains {self.written}")
 
     def is_needed(self, node: str) -> bool:
-        """Return whether no write gets all its copies without a node."""
+        """Return whether every write needs a copy on this node before it can be acknowledged."""
         contract = self.system.contract()
         return node in contract.copies.required_nodes or contract.copies.count >= len(self.nodes)
 

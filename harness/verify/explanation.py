@@ -1,9 +1,10 @@
-"""The answer for a user's own configuration: what loses writes, why, what mends that, and what was not tested.
+"""Explains the results of `acked verify --config`: which settings lose writes, and how to fix them.
 
-From the risks of a configuration to complete fixes, and to the file that tells an operator how to apply one.
+The adapter lists the risks of a configuration, each with the settings that fix it. This module matches those risks
+to the runs that lost writes, lists the risks that were not tested, and generates a file with the steps of the fix.
 
-One change can uncover another risk: a relay log matters only once commits wait for it. So Acked asks the adapter
-again with each change in place, until no new risk appears.
+Fixing one risk can reveal another. For example, the durability of a relay log matters only once commits wait for
+it. Acked therefore applies each fix and asks the adapter for the risks again, until no new risk appears.
 """
 
 import re
@@ -29,18 +30,23 @@ from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 
 FIX = "fix-"
-"""The prefix of a run that repeats a failure with the proposed changes."""
+"""The name prefix of a run that repeats a fault scenario with the proposed fix."""
 
 _LONGEST_QUOTE = 300
 _TRIED, _ALL = "fix", "fix-all"
 
 
 class Explainer:
-    """Explains the runs of one `cluster`, a scenario without faults whose server has been asked."""
+    """Explains the runs of one configuration.
+
+    `cluster` is a scenario without faults whose configuration includes the server's effective settings.
+    """
 
     def __init__(self, cluster: Scenario) -> None:
         system = assembly.system(cluster)
-        assert cluster.config is not None and isinstance(system, ConfigurableSystem), "it has read the files"
+        assert cluster.config is not None and isinstance(system, ConfigurableSystem), (
+            "only a configurable system has a configuration"
+        )
         self._cluster, self._system, self._contract = cluster, system, assembly.contract(system)
         self._config: Configuration = cluster.config
         self._with_hidden = tuple(find_risks(cluster))
@@ -50,12 +56,12 @@ class Explainer:
 
     def fix(self, runs: Sequence[RunSummary]) -> Fix:
         """Return the changes that are proposed for the losses of all these runs together."""
-        return merge(risk for run in runs for risk in self._behind(run))
+        return merge(risk for run in runs for risk in self._explaining_risks(run))
 
-    def mend(self, fix: Fix) -> Scenario | None:
-        """Return the cluster with a fix, in the mode that follows. None if the cluster is too small for it."""
+    def apply_fix(self, fix: Fix) -> Scenario | None:
+        """Return the cluster with the fix applied and its mode updated, or None if it could not run that way."""
         try:
-            return mend(self._cluster, fix)
+            return apply_fix(self._cluster, fix)
         except ScenarioError:
             return None
 
@@ -66,10 +72,13 @@ class Explainer:
         losses: LossesByMode,
         directory: Path,
     ) -> ConfigAnswer:
-        """Explain the runs of failures. `tried` has the runs of the fix by name; all are below `directory`."""
+        """Explain the runs of fault scenarios, which are saved in `directory`.
+
+        `tried` contains the runs with the fix, by name.
+        """
         runs = [run for run in runs if run.fault in losses.fault_scenarios]
         fix = self.fix(runs)
-        wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._behind(run))
+        wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
         explained = [
             self._explain(
                 run, losses.fault_scenarios[str(run.fault)][0], fix, tried.get(FIX + run.name), directory
@@ -77,11 +86,11 @@ class Explainer:
             for run in wrong
         ]
         explained.sort(key=lambda each: (not each.lost, not each.too_few_copies))
-        blamed = {cause.effect for each in explained for cause in each.causes}
+        explained_effects = {cause.effect for each in explained for cause in each.causes}
         untested = (
             each
             for each in self._risks
-            if each.effect not in blamed and (each.fault_scenarios or not each.log)
+            if each.effect not in explained_effects and (each.fault_scenarios or not each.log)
         )
         snippet, full_snippet = self._snippets(fix, runs, tried)
         return ConfigAnswer(
@@ -91,14 +100,14 @@ class Explainer:
             explanations=tuple(explained),
             snippet=snippet,
             full_snippet=full_snippet,
-            not_tested=(*(self._describe_untested(each, runs) for each in untested), *self._assumed()),
+            not_tested=(*(self._describe_untested(each, runs) for each in untested), *self._assumptions()),
             settings=self._config.answers,
             left_out=tuple(self._config.left_out),
             cluster=self._deployment.cluster,
             warnings=self._deployment.warnings,
         )
 
-    def _behind(self, run: RunSummary) -> list[Risk]:
+    def _explaining_risks(self, run: RunSummary) -> list[Risk]:
         """Return the risks that explain the lost writes of a run, or its missing copies."""
         if run.measurement:
             return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
@@ -111,7 +120,7 @@ class Explainer:
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
     ) -> tuple[Snippet | None, Snippet | None]:
-        """Return the file of a fix, and that for all risks. Each says what it does not achieve."""
+        """Return the files with the proposed fix and with the fixes for all risks. Each lists its limitations."""
         caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
         everything, full = merge(self._risks), None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
@@ -120,14 +129,14 @@ class Explainer:
         return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
-        """New values never stand without the file that has their steps, because they can do harm alone."""
+        """Describe a fix and name the file with its steps, because changing only the values can do harm."""
         if not risk.fix:
             return ""
         stem = _TRIED if risk.fix.keys() <= tried.keys() else _ALL
         file = stem + self._system.procedure(risk.fix).suffix
-        return f"{describe(risk.fix)} (only by the steps in {file})"
+        return f"{describe(risk.fix)} (follow the steps in {file})"
 
-    def _blame(self, risk: Risk, change: str, quote: str = "") -> Blame:
+    def _describe_cause(self, risk: Risk, change: str, quote: str = "") -> Blame:
         return Blame(
             setting=self._settings.get(risk.setting, risk.setting),
             effect=risk.effect,
@@ -140,14 +149,14 @@ class Explainer:
         self, run: RunSummary, what: str, fix: Fix, tried: RunSummary | None, directory: Path
     ) -> Explanation:
         lines = list(_log_lines(directory / run.directory)) if run.directory else []
-        behind, causes = self._behind(run), []
+        behind, causes = self._explaining_risks(run), []
         for risk, hidden in self._with_hidden:
             quote = next((line for line in lines if risk.log and re.search(risk.log, line)), "")
             if risk in behind or (quote and not risk.routine):
                 change = self._describe_change(risk, fix)
-                causes.append(self._blame(risk, change, quote))
+                causes.append(self._describe_cause(risk, change, quote))
                 causes += (
-                    self._blame(
+                    self._describe_cause(
                         replace(each, effect=f"This would be the next cause. {each.effect}"),
                         change if each.fix else "",
                     )
@@ -173,36 +182,37 @@ class Explainer:
 
     def _failover_by(self) -> str:
         if self._contract.failover.kind is Failover.MANUAL:
-            return "Acked, as a careful operator"
+            return "Acked, acting as an operator"
         return self._system.failover_by or "Acked, which watches the primary"
 
     def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
         text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
-        if any(run.fault in risk.fault_scenarios and _was_judged(run) for run in runs):
+        if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
             text += " No run showed that."
         elif risk.fault_scenarios:
-            text += (
-                f" It takes one of these failures, and Acked judged none: {', '.join(risk.fault_scenarios)}."
-            )
+            text += f" It needs one of these scenarios, and Acked checked none: {', '.join(risk.fault_scenarios)}."
         text += f" Untried fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
         return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
 
-    def _assumed(self) -> Iterator[str]:
+    def _assumptions(self) -> Iterator[str]:
         yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
         if self._cluster.nodes > 1 and (
             self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by
         ):
-            yield "Acked detached all replicas and promoted the most advanced one. Your failover may not."
+            yield (
+                "Acked detached all replicas and promoted the most advanced one. "
+                "Your failover procedure may differ."
+            )
 
 
 def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
-    """Return the run that repeats a test case with the `scenario` of a fix. It is no part of the verdict."""
+    """Return a run that repeats a test case with the fixed `scenario`. It does not affect the verdict."""
     name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
     return replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
 
 
-def _was_judged(run: RunSummary) -> bool:
+def _was_checked(run: RunSummary) -> bool:
     return run.lost is not None and run.verdict in (Verdict.PASSED, Verdict.FAILED)
 
 
@@ -215,24 +225,22 @@ def _lost(run: RunSummary) -> str:
 
 
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
-    """Return a warning if a failure lost writes or copies, unless it then passed with the fix."""
+    """Return a warning if a test case lost writes or had too few copies, unless it passed with the fix."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
     if (before.lost or _lacks_copies(before)) and not (
         after and after.lost == 0 and after.verdict is Verdict.PASSED
     ):
-        return f"NO PROOF: {before.fault} may still lose writes. No run with the fix has passed it."
+        return f"NOT CONFIRMED: {before.fault} may still lose writes. No run with the fix has passed it."
     return ""
 
 
 def _trial(before: RunSummary, after: RunSummary) -> str:
-    """Say what a fix achieved, and what it cost. Only a run that passed shows that it helps."""
+    """Describe the effect and the cost of a fix. Only a run that passed counts as evidence that the fix helps."""
     if not after.applies and not after.lost:
-        return f"with the fix, this failure does not apply: {after.skipped}"
+        return f"with the fix, this scenario does not apply: {after.skipped}"
     if after.lost is None or (not after.lost and after.verdict is not Verdict.PASSED):
-        return (
-            f"no proof that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
-        )
+        return f"no evidence that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
     p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
     if after.measurement and not after.lost:
         return f"the server {after.measurement.conclusion}; median latency {p50} (before: {was})"
@@ -251,16 +259,16 @@ def _log_lines(run: Path) -> Iterator[str]:
 _WIDTH = 100
 
 
-def mend(cluster: Scenario, fix: Fix) -> Scenario:
-    """Return the cluster with a fix, in the mode that follows. Raises ScenarioError if it could not run."""
+def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
+    """Return the cluster with the fix applied and its mode updated. Raises ScenarioError if it could not run."""
     changes = [overrides.of_value("the fix", f"settings.{path}", value) for path, value in fix.items()]
     return scenario_file.change(cluster, changes, mode=False)
 
 
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
-    """Yield each risk with the risks that it hides. Its fix mends those, too.
+    """Yield each risk, together with the risks that appear once it is fixed. The yielded fix covers all of them.
 
-    A fix with which the cluster could not run is withheld, such as a synchronous replica for a single node.
+    A fix is omitted if the cluster could not run with it, such as a synchronous replica in a one-node cluster.
     """
     risks = list(_system(cluster).risks())
     for risk in risks:
@@ -268,7 +276,7 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
         try:
             while fix := merge((risk, *hidden)):
                 known = {(each.setting, each.effect) for each in (*risks, *hidden)}
-                left = _system(mend(cluster, fix)).risks()
+                left = _system(apply_fix(cluster, fix)).risks()
                 if not (new := [each for each in left if (each.setting, each.effect) not in known]):
                     break
                 hidden += new
@@ -293,14 +301,14 @@ def describe(fix: Fix) -> str:
 
 
 def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
-    """Return a file in the server's syntax. Its comments have the `caveats`, the steps and their consequences."""
+    """Return a configuration file with the fix. Its comments list the `caveats`, the steps and their effects."""
     procedure = _system(cluster).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
     comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")
     for number, (sentence, *typed) in enumerate(procedure.steps, 1):
         comments += (*_wrap(f"{number}. {sentence}"), *(f"       {line}" for line in typed))
     comments += (line for sentence in procedure.afterwards for line in _wrap(f"Afterwards: {sentence}"))
-    # The operator's own file may lack its last line break.
+    # Start with a line break, because this text may be appended to a file that does not end with one.
     text = "".join(f"\n# {line}" for line in comments)
     return Snippet(stem + procedure.suffix, f"{text}\n{procedure.text}")
 
@@ -311,5 +319,5 @@ def _wrap(sentences: str) -> list[str]:
 
 def _system(cluster: Scenario) -> ConfigurableSystem:
     system = assembly.system(cluster)
-    assert isinstance(system, ConfigurableSystem), "it has read the files"
+    assert isinstance(system, ConfigurableSystem), "only a configurable system has a configuration"
     return system

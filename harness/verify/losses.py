@@ -1,4 +1,4 @@
-"""The answer of a verification: which failures lose acknowledged writes, in each mode or with a configuration."""
+"""Summarizes which fault scenarios lost acknowledged writes in `acked verify`, for each mode or configuration."""
 
 from collections.abc import Iterator, Sequence
 
@@ -19,7 +19,7 @@ from harness.verify.verify_run import VerifyRun
 
 
 def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> LossesByMode | None:
-    """Return the answer for each mode, or None if no failure was planned."""
+    """Return the summary for each mode, or None if no fault scenario was planned."""
     fault_scenarios = {name: each for run in planned for name, each in of_system(run.scenario.system).items()}
     runs = [run for run in planned if run.fault in fault_scenarios]
     several = len({run.scenario.backend for run in runs}) > 1
@@ -49,9 +49,9 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
 
 
 def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
-    """Yield the parts of the headline. A failure counts once, and as passed only if it passed wherever it applies.
+    """Yield the parts of the headline. Each fault scenario counts once, and passes only if all its test cases do.
 
-    The baseline and the test cases that are not `planned` never count as passes, but their troubles are named.
+    The baseline run and test cases that are not in `planned` never count as passes, but their problems are listed.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
@@ -63,26 +63,26 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
         }
         mode, *more = {run.scenario.mode for run in asked}
         who = f"each of {len(more) + 1} modes" if more else mode
-        share = f"{len(passed)} of {plural(len(names), 'failure')}"
+        share = f"{len(passed)} of {plural(len(names), 'scenario')}"
         yield (
             f"in {share}, {who} kept its guarantee"
             if passed
-            else "no failure passed" + " in all modes" * bool(more)
+            else "no scenario passed" + " in all modes" * bool(more)
         )
     if others := [by_name[run.test_case] for run in tests if run not in runs]:
-        yield overview.kept(others, "other run" if names else "run")
-    yield from () if tests else [*_probed(test_cases), "no failure was tried"]
+        yield overview.describe_passes(others, "other run" if names else "run")
+    yield from () if tests else [*_probed(test_cases), "no fault scenario was run"]
     yield from overview.troubles(test_cases, "run")
     made = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
     permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
     if losing := {run.scenario.mode for run in runs if run.test_case in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
-    if calm := [name for name, run in made.items() if run.lost and run.only_planned_work]:
-        yield f"writes were lost although no machine failed: {overview.some(calm)}"
+    if without_crash := [name for name, run in made.items() if run.lost and run.only_planned_work]:
+        yield f"writes were lost although no machine failed: {overview.first_names(without_crash)}"
 
 
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
-    """Return the answer for a configuration in one line. `planned` has its runs of failures."""
+    """Return the headline for a user's configuration. `planned` contains its runs of fault scenarios."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
     tested = (
         f"{run.system} {run.version}"
@@ -106,12 +106,12 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
             facts = (fact for each in alike if each.fault == "replicas-down" for fact in each.preconditions)
             tried = next((fact for fact in facts if fact.that == PreconditionKind.TRIED and fact.met), None)
             if tried and any(each.guaranteed for each in run.measurement.copies[1:]):
-                text = f"With all replicas down, the primary {_alone(tried)}."
+                text = f"With all replicas down, the primary {_describe_wait(tried)}."
                 found = replace(found, without_replicas=text, gave_up_s=tried.gave_up_s)
             yield found
 
 
-def _alone(tried: Fact) -> str:
+def _describe_wait(tried: Fact) -> str:
     if tried.gave_up_s is not None:
         return f"gave up waiting after {tried.gave_up_s:.1f} s"
     if tried.stepped_down_s is not None:
@@ -131,17 +131,17 @@ def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
 
 
 def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult], *, counted: bool) -> str:
-    """Name the failures by what they did. If they are only `counted`, each counts once, for the worst it did.
+    """List the fault scenarios by outcome. With `counted`, only count them, each under its most severe outcome.
 
-    A failure is harmless only if all its test cases passed, and lost writes were looked for.
+    A scenario counts as losing no writes only if all its test cases passed and were checked for lost writes.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
-    void = [
+    inapplicable = [
         each
         for each in planned
         if (run := by_name[each.test_case].example) and not run.applies and not run.lost
     ]
-    planned = [each for each in planned if each not in void]
+    planned = [each for each in planned if each not in inapplicable]
     losing, broken, unchecked = {}, [], []
     for name, test_case in ((str(each.fault), by_name[each.test_case]) for each in planned):
         run = test_case.example
@@ -157,20 +157,20 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
     names, told = {each.fault for each in planned}, set(losing)
     harmless = names - {*losing, *broken, *unchecked}
     if losing:
-        share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | told), 'failure')}"
+        share = f"{len(losing)} of {plural(len(names - WITHOUT_FAULTS | told), 'scenario')}"
         text = f"loses acknowledged writes in {share if counted else ', '.join(losing.values())}"
     elif count := len(harmless - WITHOUT_FAULTS):
-        text = f"loses no acknowledged write in {plural(count, 'failure')}"
+        text = f"loses no acknowledged write in {plural(count, 'scenario')}"
     else:
-        text = "loses no acknowledged write without a failure" if harmless else "passed no failure"
+        text = "loses no acknowledged write without a fault" if harmless else "passed no scenario"
     for words, found in (
         ("it breaks another guarantee in", broken),
-        ("Acked could not judge", unchecked),
+        ("Acked could not check", unchecked),
     ):
         if which := len(set(found) - told) if counted else ", ".join(found):
             text += f"; {words} {which}"
         told.update(found)
-    return text + f"; {len(void)} did not apply" * bool(void)
+    return text + f"; {len(inapplicable)} did not apply" * bool(inapplicable)
 
 
 def _breaks_more(run: RunSummary) -> bool:

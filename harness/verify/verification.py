@@ -1,4 +1,8 @@
-"""The suite of `acked verify`: the matrix, cases, and the runs that compare the modes."""
+"""Plans the runs of `acked verify`, and combines their results.
+
+The runs are the matrix (each mode in each fault scenario), any example scenarios or scenario files, and the
+latency measurements for the comparison of modes.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -35,21 +39,19 @@ _SIMULATED = "only simulated machines ran (`acked doctor` says what real process
 
 
 class VerifyResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a verification.
-
-    `without_failover` explains, by mode, why no failover counted. With `expect_no_loss`, such a mode is a gap.
-    """
+    """The result of `acked verify`."""
 
     seed: int
     expect_no_loss: bool
     failovers: int
     without_failover: Mapping[str, str]
+    """The reason for each mode that had no failover. With `expect_no_loss`, such a mode prevents a pass."""
 
 
 class Verification(ListedRuns[VerifyRun]):
-    """The runs of a plan, with the user's `changes` to each. Raises UsageError or PluginError.
+    """The suite that runs a plan, with the user's `changes` applied to each run. Raises UsageError or PluginError.
 
-    If the changes have a configuration, the failures that lose writes then run again with its fix.
+    If the changes include a server configuration, the scenarios that lose writes run again with the proposed fix.
     """
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
@@ -58,7 +60,7 @@ class Verification(ListedRuns[VerifyRun]):
         self._trials: ListedRuns[VerifyRun] | None = None
         _require_plugins(plan)
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
-        self._refusals: list[ScenarioError] = []
+        self._rejections: list[ScenarioError] = []
         self._not_applicable: dict[str, str] = {}
         self._notes: dict[str, None] = {}
         test_cases = [
@@ -67,27 +69,33 @@ class Verification(ListedRuns[VerifyRun]):
         modes = tuple(
             dict.fromkeys(test_case.scenario.mode for test_case in test_cases if not test_case.skipped)
         )
-        test_cases = [*map(self._changed, _own(plan)), *test_cases, *map(self._changed, _examples(plan))]
-        self._tests = [_on(backend, test_case, plan) for test_case in test_cases for backend in plan.backends]
+        test_cases = [
+            *map(self._apply_changes, _scenario_file_runs(plan)),
+            *test_cases,
+            *map(self._apply_changes, _examples(plan)),
+        ]
+        self._tests = [
+            _on_backend(backend, test_case, plan) for test_case in test_cases for backend in plan.backends
+        ]
         measurements = comparison.plan_test_cases(replace(plan, modes=modes)) if modes else ()
-        runs = [*self._tests, *map(self._changed, measurements)]
+        runs = [*self._tests, *map(self._apply_changes, measurements)]
         lacking = any(column.name in self._not_applicable for column in columns)
-        if self._refusals and not lacking and all(run.skipped for run in runs):
-            raise self._refusals[0]
+        if self._rejections and not lacking and all(run.skipped for run in runs):
+            raise self._rejections[0]
         if not runs:
             raise UsageError(
-                "; ".join(f"{name} can't run: {why}" for name, why in self._not_applicable.items())
+                "; ".join(f"{name} cannot run: {why}" for name, why in self._not_applicable.items())
             )
         super().__init__(runs)
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
-        """Return a run of the plan. When all of those have ended, return one that tries the fix."""
+        """Return the next planned run. After all planned runs have ended, return the runs that test the fix."""
         if self._explainer and not self._trials and len(self._ended) == len(self.runs):
             self._trials = ListedRuns(self._plan_trials(self._explainer))
         return self._trials.next(left_s, busy) if self._trials else super().next(left_s, busy)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Learn how a run ended."""
+        """Record the result of a finished run."""
         self._ended[planned.name] = entry.summary
         return super().take(planned, entry)
 
@@ -121,7 +129,7 @@ class Verification(ListedRuns[VerifyRun]):
             probes=(*probes([run for _, run in done]), *probes(trials, " with the fix")),
             comparison=None
             if only_probes
-            else comparison.of(list(_recorded(done, batch.directory)), plan.backends[0]),
+            else comparison.compare_modes(list(_recorded(done, batch.directory)), plan.backends[0]),
             answer=losses_by_mode(self.runs, result.test_cases),
             sections=(
                 Section("Modes without a failover", () if is_gap else lines),
@@ -154,16 +162,17 @@ class Verification(ListedRuns[VerifyRun]):
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
         test_cases = [each for each in self.runs if explainer.fix([self._ended[each.name]])]
         if test_cases and (
-            mended := explainer.mend(explainer.fix([self._ended[each.name] for each in test_cases]))
+            fixed := explainer.apply_fix(explainer.fix([self._ended[each.name] for each in test_cases]))
         ):
             for test_case in (each for each in self.runs if each in test_cases or each.fault == PROBE):
-                # A fix may remove a timeout. A shorter failure would then pass even without the fix.
+                # A fix may remove a timeout. The fault must keep its length, or the run could pass without
+                # the fix.
                 column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
-                scenario = matrix.scenario(mended, column, self._plan.seed, outlast_s=before_s)
+                scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
-        """Yield the test cases of a mode. A mode that the system lacks has none, unless the user has named it."""
+        """Yield the test cases of a mode. An unsupported mode has none, unless the user asked for it."""
         plan = self._plan
         blank = Scenario(
             name=mode,
@@ -175,9 +184,9 @@ class Verification(ListedRuns[VerifyRun]):
             operation_timeout_s=plan.operation_timeout_s,
             rate=plan.rate,
         )
-        row = self._changed(VerifyRun(name=mode, test_case=mode, scenario=blank))
+        row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
-            self._not_applicable[mode] = "; ".join(each.message for each in self._refusals[-1].problems)
+            self._not_applicable[mode] = "; ".join(each.message for each in self._rejections[-1].problems)
             return
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
@@ -204,12 +213,12 @@ class Verification(ListedRuns[VerifyRun]):
         )
         return timeouts.change(cluster, longer)
 
-    def _changed(self, run: VerifyRun) -> VerifyRun:
+    def _apply_changes(self, run: VerifyRun) -> VerifyRun:
         """Apply the user's changes. A run that the system refuses is skipped."""
         try:
             return replace(run, scenario=scenario_file.change(run.scenario, self._changes))
         except ScenarioError as error:
-            self._refusals.append(error)
+            self._rejections.append(error)
             return replace(run, skipped=str(error))
 
 
@@ -233,7 +242,7 @@ def _require_plugins(plan: Plan) -> None:
             raise UsageError(f"--{option} {name}: {error}") from error
 
 
-def _own(plan: Plan) -> Iterator[VerifyRun]:
+def _scenario_file_runs(plan: Plan) -> Iterator[VerifyRun]:
     seen: set[str] = set()
     for scenario in plan.scenarios:
         if scenario.name in seen:
@@ -243,7 +252,7 @@ def _own(plan: Plan) -> Iterator[VerifyRun]:
 
 
 def _examples(plan: Plan) -> Iterator[VerifyRun]:
-    """Yield the examples that the plan names. Otherwise `full` gives the system's own for the chosen modes."""
+    """Yield the example scenarios that the plan names, or with `full`, all examples of the chosen modes."""
     own = plugins.load(System, plan.system).examples
     if not plan.examples and not (plan.full and plan.by_default and own):
         return
@@ -257,7 +266,7 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
             yield VerifyRun(name=example.name, test_case=example.name, scenario=scenario)
 
 
-def _on(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
+def _on_backend(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
     """Return the test case for one backend, with the expectation that the plan asks for."""
     name = test_case.name if len(plan.backends) == 1 else f"{test_case.name}-{backend}"
     expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
@@ -266,7 +275,7 @@ def _on(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
 
 
 def _preconditions_suffice(plan: Plan) -> bool:
-    """Return whether the plan names failures, and each of them asks its question without a failover."""
+    """Return whether the plan selects only fault scenarios that can pass without a failover."""
     known = fault_scenarios.of_system(plan.system)
     named = [known[name] for name in plan.fault_scenarios if name not in fault_scenarios.WITHOUT_FAULTS]
     only_these = named and not (plan.faults or plan.examples or plan.scenarios)
@@ -276,7 +285,7 @@ def _preconditions_suffice(plan: Plan) -> bool:
 def _without_failover(
     done: Sequence[tuple[VerifyRun, RunSummary]], wanted: Sequence[VerifyRun]
 ) -> Mapping[str, str]:
-    """Return the modes that saw no failover, each with the reason. Skipped and failed runs are ignored."""
+    """Return the modes that had no failover, each with the reason. Skipped runs and errors are ignored."""
     by_mode: dict[str, list[VerifyRun]] = {}
     for planned, run in done:
         if not run.skipped and not run.error:
@@ -294,7 +303,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
     if tried := [run.name for run in runs if run.fault in losing]:
         return f"no node took over: see {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
-        return "no test case that loses the primary was judged"
+        return "no test case that removes the primary was checked"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))
     return lacking or f"no fault caused one: add --scenario {losing[0]}"
 
@@ -302,7 +311,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
 def _recorded(
     done: Sequence[tuple[VerifyRun, RunSummary]], directory: Path
 ) -> Iterator[tuple[VerifyRun, RunResult]]:
-    """Yield the whole result of each run. Without its file, a run that did not pass still says so."""
+    """Yield the full result of each run. If its file cannot be read, yield a minimal result with its verdict."""
     for planned, run in done:
         try:
             result = json_lines.read_record(directory / (run.directory or run.name) / RESULTS_FILE, RunResult)

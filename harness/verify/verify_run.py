@@ -26,5 +26,5 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
         return replace(entry, guards=self.known_bad_for, summary=run)
 
     def announce(self) -> str:
-        """Announce a run that tests a fix, because it gets no line when it ends."""
+        """Return the progress line for a run that tests a fix. Such a run prints no line when it ends."""
         return f"trying the fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""

@@ -1,4 +1,4 @@
-"""How much a test tries: `make test` takes a fixed sample of each sweep, and `make test-long` runs it whole."""
+"""Sets the size of test sweeps: `make test` runs a fixed sample, and `make test-long` runs everything."""
 
 import os
 from collections.abc import Container, Iterable

@@ -20,7 +20,7 @@ _NETWORK = (
 
 
 class Capability(NamedTuple):
-    """`trial` is a shell script that succeeds where the host has the capability. It runs after those of `needs`."""
+    """`trial` is a shell script that succeeds if the host has the capability. The trials of `needs` run first."""
 
     trial: str
     why_not: str

@@ -1,4 +1,4 @@
-"""Lets a part of a test answer the signals of the process that runs it."""
+"""Lets a test temporarily handle the signals of the pytest process."""
 
 import contextlib
 import signal

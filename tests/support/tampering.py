@@ -1,4 +1,4 @@
-"""Good files made bad: by edits of their text, or of the values in them, that hypothesis draws and shrinks."""
+"""Hypothesis strategies that corrupt valid files by editing their text or their values."""
 
 import copy
 import json

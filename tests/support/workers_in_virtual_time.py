@@ -1,4 +1,4 @@
-"""Asks a generator as workers would, in virtual time: what a run would do, without a run."""
+"""Drives a generator with simulated workers in virtual time, to show which operations a run would perform."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from harness.randomness import Draws
 
 @dataclass(frozen=True)
 class Done:
-    """An operation: by whom, when."""
+    """An operation, with its worker and its time."""
 
     worker: int
     start_ns: int

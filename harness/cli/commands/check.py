@@ -1,8 +1,8 @@
 """Check a recorded run again, or rewrite the reports of a batch.
 
-For a run, this analyzes the record again, rewrites the reports with the new result, and exits with its verdict. A
-warning says if the result differs from the recorded one. For a batch, it rewrites the reports from batch.json and
-exits with the batch's verdict. It never changes results.json, batch.json or the history.
+For a run, this command analyzes the recording again, rewrites the reports and exits with the new verdict. It warns
+if the new result differs from the recorded result. For a batch, it rewrites the reports from batch.json and exits
+with the batch's verdict. It never changes results.json, batch.json or the history.
 """
 
 import os
@@ -37,11 +37,17 @@ _READ_ONLY = "the reports were not rewritten, because the directory is read-only
     "time_limit_s",
     type=options.SECONDS,
     metavar="S",
-    help=f"Give up a search after S seconds. [default: {Limits().time_limit_s:g}]",
+    help=f"Abandon a checker's search after S seconds. [default: {Limits().time_limit_s:g}]",
 )
-@click.option("--memory-limit", "memory_limit_mb", type=options.COUNT, metavar="MB", help="Give up above MB.")
 @click.option(
-    "--log-pattern", multiple=True, metavar="REGEX", help="No log line may match this (repeatable)."
+    "--memory-limit",
+    "memory_limit_mb",
+    type=options.COUNT,
+    metavar="MB",
+    help="Abandon a search above MB megabytes.",
+)
+@click.option(
+    "--log-pattern", multiple=True, metavar="REGEX", help="Fail if a log line matches (repeatable)."
 )
 @options.trust
 @options.exit_codes
@@ -77,12 +83,12 @@ def command(
         result = run_analysis.with_checks(result, [check])
     difference = _compare_with_recorded(result, run.directory)
     result = _with_warning(result, difference)
-    if difference and not run.has_history:  # the existing files are the only evidence, or belong to the user
+    if difference and not run.has_history:  # The existing reports could not be regenerated.
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
-    elif any(
-        check.checker == run_analysis.READING for check in result.checks
-    ):  # the page needs the history, too
-        result = _with_warning(result, "the reports were not rewritten, because the run does not fit")
+    elif any(check.checker == run_analysis.READING for check in result.checks):  # The page loads the history.
+        result = _with_warning(
+            result, "the reports were not rewritten, because the run does not fit in memory"
+        )
     elif not os.access(run.directory, os.W_OK):
         result = _with_warning(result, _READ_ONLY)
     elif failure := _rewrite(run.directory, partial(run_page.write_run, run, result)):

@@ -34,7 +34,7 @@ _MEASURE_S = 0.3
 
 @click.command(help=__doc__)
 @click.option(
-    "--results", type=options.PATH, default=Path("runs"), help="The directory that will hold the runs."
+    "--results", type=options.PATH, default=Path("runs"), help="The directory in which runs will be saved."
 )
 @options.as_json
 def command(*, results: Path, as_json: bool) -> int:
@@ -47,7 +47,7 @@ def command(*, results: Path, as_json: bool) -> int:
             display.say(state, f" {check.what:<14} {' '.join(check.detail.split())}")
     missing = [check for check in checks if not check.ok]
     if needed := ", ".join(check.what for check in missing if check.needed):
-        conclusion = f"acked verify can't run here: {needed} missing"
+        conclusion = f"acked verify cannot run here: {needed} missing"
     else:
         without = ", ".join(check.what for check in missing)
         conclusion = "acked verify can run here" + (without and f", without {without}")
@@ -60,11 +60,11 @@ def command(*, results: Path, as_json: bool) -> int:
 
 
 def examine(results: Path) -> Iterator[Check]:
-    """Check the host, and the disk that will hold the directory `results`. This takes a few seconds."""
+    """Check the host, and the disk that will contain the directory `results`. This takes a few seconds."""
     yield Check("Python", True, platform.python_version(), needed=True)
     setpriv, advice = (
         shutil.which("setpriv"),
-        "stops test cases when `acked verify` dies: apt-get install util-linux",
+        "stops test cases if `acked verify` is killed: apt-get install util-linux",
     )
     yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
@@ -79,11 +79,11 @@ def examine(results: Path) -> Iterator[Check]:
 
 
 def _systems() -> Iterator[Check]:
-    """Yield for each installed system where its servers are, or the commands that install what it lacks."""
+    """Yield a check for each installed system, with the paths of its servers or the commands to install them."""
     for name in plugins.installed("acked.systems"):
         parts: list[Check] = list(plugins.import_builtin("find-servers")(name))
         try:
-            with plugins.blame("it can't be loaded"):
+            with plugins.blame("it cannot be loaded"):
                 plugins.load(System, name)
         except AckedError as error:
             parts.insert(0, Check(name, False, str(error)))
@@ -92,7 +92,7 @@ def _systems() -> Iterator[Check]:
 
 
 def _trial(results: Path) -> Iterator[Check]:
-    """Try local machines as `acked verify` does before its first test case, and measure the disk."""
+    """Test the local backend as `acked verify` does before its first test case, and measure the disk."""
     local = plugins.make(Backend, scenario.DEFAULT_BACKEND)
     try:
         local.refuse_directory(results)

@@ -1,7 +1,7 @@
-"""Search many runs with random faults for violations.
+"""Look for violations in many runs with random faults.
 
-Each seed gives one scenario. A system runs in simulation if it can, and real servers run on local machines. Acked
-shrinks the first violation of each kind to a short counterexample.
+Each seed generates one scenario. Systems that support simulation are simulated, and real servers run on the local
+backend. Acked shrinks the first violation of each type to a short counterexample.
 """
 
 from typing import Any

@@ -2,11 +2,11 @@
 
 KIND is faults, checkers, modes, scenarios, systems, backends, workloads, bugs or schemas.
 
-NAME is an entry of the list, or a class in a file: ./mine.py:MyFault. For scenarios, a part of a name, such as
-redis, lists those that have it. For schemas, NAME prints the JSON Schema of that command's --json output.
+NAME is an entry of the list, or a class in a file: ./mine.py:MyFault. For scenarios, NAME can be part of a name,
+such as redis, to list all matches. For schemas, NAME prints the JSON Schema of that command's --json output.
 
-Faults, modes, example scenarios and known issues say on which backends they work on this host. Acked starts no
-machines to find that out.
+For faults, modes, example scenarios and known issues, the list also shows which backends support them on this
+host. This command starts no machines.
 """
 
 import json

@@ -1,8 +1,10 @@
-"""Run a plan of scenarios within a time budget, and say what changed since the last nightly run.
+"""Run a plan of scenarios within a time budget, and report changes since the last nightly run.
 
-The same command resumes a nightly run that was killed or interrupted. It also writes index.html in the results
-directory, a history page with a row for each test case and a column for each nightly run.
---system and --backend replace the lists of every entry, and --set changes every test case.
+If a nightly run was killed or interrupted, repeat the command to resume it. The command also writes index.html in
+the results directory. That page has a row for each test case and a column for each nightly run.
+
+--system and --backend replace the systems and backends of every entry in the plan. --set applies to every test
+case.
 """
 
 from collections.abc import Sequence
@@ -77,7 +79,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
         batch_directory.refuse_old_format(each)
     with batch_directory.lock(root) as mine:
         if not mine:
-            error = f"a nightly run is already running in {root}, so this start does nothing"
+            error = f"a nightly run is already running in {root}, so this command does nothing"
             busy = CommandFailure(verdict=Verdict.INCONCLUSIVE, error=error, exit_code=ExitCode.INCONCLUSIVE)
             print_result(busy, [error], as_json=batch.as_json)
             return ExitCode.INCONCLUSIVE
@@ -98,7 +100,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
 
 
 def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
-    """Read the plan. If the command `runs` it, a server is asked once about each configuration."""
+    """Read the plan. If `runs` is true, also start a server once for each configuration to read its settings."""
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
@@ -122,7 +124,7 @@ def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchR
     now = datetime.now(UTC)
     try:
         return directories.open_nightly_run(root, plan, name, now)
-    except DirectoryError:  # the disk is full, perhaps with runs that the plan no longer keeps
+    except DirectoryError:  # The disk may be full of old runs that can be pruned.
         if nightly_runs := directories.nightly_runs_in(root):
             history_cache.recall_and_prune(nightly_runs, plan, now)
         return directories.open_nightly_run(root, plan, name, now)
@@ -143,7 +145,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
-        # This page stays if the process is killed. It has no links to runs, which may be deleted at any time.
+        # This page remains if the process is killed. It does not link to runs, because they may be pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
@@ -154,7 +156,7 @@ def _run(
         )
         for test_case in (each for each in plan.test_cases if each.least_s >= plan.budget_s):
             display.say(
-                f"{test_case.name} can't run: a run takes {test_case.least_s:g} s, so raise the budget"
+                f"{test_case.name} cannot run: a run takes {test_case.least_s:g} s, so raise the budget"
             )
         settings = RunnerSettings(
             jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
@@ -173,7 +175,7 @@ def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | N
 def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[NightlyHistory, Pruner]:
     nightly_runs = directories.nightly_runs_in(directory.parent)
     for path in directories.unreadable_in(directory.parent):
-        display.say(f"{path} can't be read, so that nightly run is neither compared nor pruned")
+        display.say(f"{path} cannot be read, so that nightly run is neither compared nor pruned")
     if nightly_runs[-1] != directory:
         display.say(
             f"{nightly_runs[-1]} has a later start time, so that nightly run still counts as the newest"
@@ -184,7 +186,7 @@ def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[Night
 
 
 def _provision(suite: NightlySuite) -> None:
-    """Make the shared machines. If they do not come up, the nightly run goes on, so that its report says why."""
+    """Create the shared machines. If that fails, the nightly run continues, so that its report shows the error."""
     try:
         steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:

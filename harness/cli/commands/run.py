@@ -1,8 +1,8 @@
-"""Run scenarios and judge them.
+"""Run scenarios and check the results.
 
-A SCENARIO is a file, the directory of a recorded run, or the name of an example scenario or a known issue that
-`acked list scenarios` shows. A simulation repeats exactly. On real machines the timing varies, so use --times to
-see how often a violation recurs.
+A SCENARIO is a file, the directory of a recorded run, or the name of an example scenario or a known issue (see
+`acked list scenarios`). A simulated run is exactly reproducible. On real machines the timing varies, so use
+--times to see how often a violation recurs.
 """
 
 import re
@@ -40,7 +40,7 @@ from harness.verdict import FailOn, Verdict, merge
 
 
 class _Source(NamedTuple):
-    """A scenario, and where it comes from. A `recorded` one may come from anybody."""
+    """A scenario and its path. A scenario from a `recorded` run is untrusted, because anyone may have sent it."""
 
     content: scenario_file.Content
     path: Path
@@ -49,9 +49,9 @@ class _Source(NamedTuple):
 
 @click.command(help=__doc__)
 @click.argument("paths", metavar="SCENARIO...", type=options.PATH, nargs=-1, required=True)
-@click.option("--seed", type=options.SEED, help="Use this seed instead.")
+@click.option("--seed", type=options.SEED, help="Override the scenario's seed.")
 @options.repeat
-@click.option("--times", type=options.COUNT, default=1, help="Run this often, each time with the same seed.")
+@click.option("--times", type=options.COUNT, default=1, help="Number of runs, all with the same seed.")
 @options.config
 @options.trust
 @options.exit_codes
@@ -92,9 +92,9 @@ def command(
         raise UsageError("--resume names the directory, so leave out --directory")
     scenarios = [scenario for scenario, *_ in built]
     names = [each.name for each in scenarios]
-    if len(set(names)) < len(names):  # the failures of a nightly run can come from one scenario
+    if len(set(names)) < len(names):  # Scenario files saved by a nightly run can have the same name.
         names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", each.path.stem) for each in sources]
-    runs = [run for each in zip(names, scenarios, strict=True) for run in _planned(*each, repeat, times)]
+    runs = [run for each in zip(names, scenarios, strict=True) for run in _plan_runs(*each, repeat, times)]
     suite = ListedRuns(runs, until_failed=repeat > 1)
     name, jobs = (names[0], 1) if len(names) == 1 else ("run", None)
     chosen = SuiteDefaults(name, scenarios[0].seed, runs, runs=len(runs), jobs=jobs, directory=directory)
@@ -113,7 +113,7 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
-    # The `setup` of a system that can't be simulated would still act on this host.
+    # The `setup` of a system that cannot be simulated would still act on this host.
     real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
         raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")
@@ -121,7 +121,7 @@ def _build(
     return build([*changes, *answers]) if answers else built
 
 
-def _planned(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
+def _plan_runs(test_case: str, scenario: Scenario, repeat: int, times: int) -> Iterator[PlannedRun]:
     for number in range(max(repeat, times)):
         seed = scenario.seed + number * (repeat > 1)
         suffix = f"-s{seed}" if repeat > 1 else f"-{number + 1}" if times > 1 else ""
@@ -137,7 +137,7 @@ def _run_here(
     directory: Path | None,
     steered: int | None,
 ) -> int:
-    """Make one run in this process. The runner does the same for each run of a batch."""
+    """Perform a single run in this process. Each run of a batch also uses this function, in a child process."""
     (scenario, system, workload), text, as_json = built, source.content, batch.as_json
     on_hosts = batch.hosts.hosts if batch.hosts else None
     backend = assembly.backend(scenario, on_hosts)

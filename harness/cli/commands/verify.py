@@ -1,7 +1,7 @@
-"""Run every mode of a system against every failure, and say which failures lose acknowledged writes.
+"""Run every mode of a system in every fault scenario, and report which lose acknowledged writes.
 
-Each run is a test case of the report. If you name SCENARIO files, Acked runs those instead. Repeat --backend to
-compare several backends side by side. The default backend is local, or ssh if you name hosts.
+Each run is one test case in the report. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
+compare several backends side by side. The default backend is local, or ssh if you specify hosts.
 """
 
 from collections.abc import Sequence
@@ -51,7 +51,7 @@ _DURATION = options.Finite(min=1)
     "time_limit_s",
     type=_DURATION,
     metavar="S",
-    help="Seconds for a single fault. A failure begins after a quarter of them. [default: 4; VMs: 12 to 20]",
+    help="Seconds per single-fault run. Fault scenarios begin after S/4. [default: 4; VMs: 12 to 20]",
 )
 @click.option("--seed", type=options.SEED, default=1, help="Each test case's seed derives from this one.")
 @click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")

@@ -1,6 +1,7 @@
-"""Collects everything that the template `timeline.html` shows.
+"""Builds the data for the timeline on a run's page (the template `timeline.html`).
 
-Derives status samples from the nodes' reports, which are more exact than samples and exist in simulations.
+If the nodes recorded events, their roles and lag are derived from those events. Events are more precise than
+periodic status samples, and are also available in simulations.
 """
 
 import base64
@@ -22,7 +23,7 @@ from harness.history.history import History, Operation
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, RunResult, ranges
 from harness.report.timeline import lanes, operations, static_picture
-from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, shown
+from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
 from harness.report.timeline.operations import LAYERS, Ints, Plotted
 from harness.report.timeline.static_picture import Panel, TimeAxis
 from harness.scenario import assembly
@@ -32,11 +33,11 @@ from harness.verdict import Verdict
 MOST_PINS = 10
 
 _LATEST_NS = 2**52
-"""The numbers of the page's scripts are exact up to this time, which is 52 days."""
+"""The largest time that JavaScript numbers safely represent, about 52 days."""
 
 
 class Timeline(Struct, frozen=True, kw_only=True):
-    """The still picture, and the data for the scripts: `details` and `counts` are zlib streams in Base64."""
+    """The static picture of a timeline, and the data from which the page's scripts redraw it."""
 
     axis: TimeAxis
     tracks: Sequence[Track]
@@ -44,13 +45,18 @@ class Timeline(Struct, frozen=True, kw_only=True):
     latency: Panel
     lag: Panel | None
     lagging: Sequence[str]
+    """The nodes that have a line in the lag panel."""
     names: Sequence[str]
+    """The operation names by which the reader can filter."""
     outcomes: Mapping[str, tuple[str, int]]
-    """The name and the number of operations of each layer."""
+    """The label and the number of operations for each outcome in `LAYERS`."""
     operations: int
     singles: int
+    """The number of operations that the page describes individually."""
     details: str
+    """The tracks and the individual operations, as JSON that is compressed with zlib and encoded in Base64."""
     counts: str
+    """The counts of the remaining operations, compressed and encoded in the same way."""
 
     @property
     def looks(self) -> set[str]:
@@ -66,7 +72,7 @@ class Timeline(Struct, frozen=True, kw_only=True):
 
 
 def of_run(recording: Recording, result: RunResult, system: System | None) -> Timeline | None:
-    """Return the timeline of a run. Without its `system`, the nodes' reports are left out."""
+    """Return the timeline of a run, or None if there is nothing to draw. Node events require `system`."""
     history, state = recording.history, recording.state
     axis = _axis(history, result.injections, result.causes, state.started_ns if state else None)
     if axis is None:
@@ -126,9 +132,9 @@ def _timeline(
     of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}
     explanation = _explanation(history, causes)
     rows = [*explanation, *of_nodes.values(), *lanes.of_faults(injections, axis.end_ns)]
-    lags = lanes.of(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
+    lags = lanes.lag_lines(facts.samples, of_nodes, axis.start_ns, axis.end_ns)
     cited = _rows(history, (str(cause.operation) for cause in causes if cause.operation is not None))
-    singles, texts = operations.singles(
+    singles, texts = operations.select_detailed(
         history,
         plotted,
         named=np.concatenate((cited, _rows(history, (cause.operations for cause in causes)))),
@@ -140,7 +146,7 @@ def _timeline(
             at_ns for each in injections for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
         ],
     )
-    first_slice_ns, slice_ns, counts = operations.counted(plotted, without=singles)
+    first_slice_ns, slice_ns, counts = operations.count_operations(plotted, without=singles)
     details = {
         "start": axis.start_ns,
         "end": axis.end_ns,
@@ -176,7 +182,7 @@ def _timeline(
 
 
 def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
-    """Return a row with the numbered steps of the first cause, and one mark for each other cause."""
+    """Return a track with the numbered steps of the first cause, and one marker for each other cause."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
         timed = [
@@ -186,13 +192,14 @@ def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
         if timed and not place:
             for number, at_ns, step in timed[:MOST_PINS]:
                 look = decisive if step.decisive else "tl-pin"
-                pins.append(TrackSpan(at_ns, at_ns, look, str(number), shown(brief(step.text))))
+                pins.append(TrackSpan(at_ns, at_ns, look, str(number), safe_label(brief(step.text))))
         else:
             times_ns = [at_ns for _, at_ns, step in timed if step.decisive]
             cited = () if cause.operation is None else (cause.operation,)
             times_ns += [op.return_ns or op.call_ns for op in history.with_ids(cited)]
             pins += (
-                TrackSpan(at_ns, at_ns, decisive, "!", shown(brief(cause.title))) for at_ns in times_ns[:1]
+                TrackSpan(at_ns, at_ns, decisive, "!", safe_label(brief(cause.title)))
+                for at_ns in times_ns[:1]
             )
     pins.sort(key=lambda pin: pin.from_ns)
     return [Track(kind="explanation", name="finding", moments=pins)] if pins else []
@@ -203,7 +210,7 @@ def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operatio
 
 
 def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
-    """Return the rows of the operations with these ids."""
+    """Return the history indices of the operations with these ids."""
     found = [each for ids in packed_ids for each in ranges(ids)]
     ids = np.array([op.id for op in history], np.int64)
     begun = np.searchsorted(sorted(each.start for each in found), ids, side="right")
@@ -214,9 +221,9 @@ def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
 def samples(
     reported: Sequence[events.NodeEvent], holders: Sequence[str], ticks_ns: range
 ) -> Iterator[StatusSample]:
-    """Yield a sample of every node at each tick, and one whenever a node's role or epoch changes.
+    """Derive status samples from node events: for all nodes at `ticks_ns`, and whenever a node's state changes.
 
-    A node that is not among the `holders` of data is a witness.
+    `holders` are the nodes that store data. Any other node is a witness.
     """
     logs = _Logs(holders)
     both: tuple[Sequence[events.NodeEvent | int], ...] = (reported, ticks_ns)
@@ -228,13 +235,13 @@ def samples(
 
 
 class _Logs:
-    """Follows the role of each node, and how much of the newest primary's log the node has."""
+    """Tracks the role of each node, and how much of the newest primary's log the node has."""
 
     def __init__(self, holders: Sequence[str]) -> None:
         self.states: dict[str, tuple[Role, int, bool]] = {}
         self._ends = dict.fromkeys(holders, 0)
         self._applied: dict[str, int] = {}
-        """Only for nodes that report it. The others are taken to apply what they store."""
+        """The applied offset of each node that reports one. Other nodes are assumed to apply what they store."""
         self._epoch = self._inherited = 0
         self._written: list[tuple[int, int]] = []
         """Offsets of the newest primary's log, each with the time at which a node first had it."""
@@ -270,9 +277,9 @@ class _Logs:
         return self.states[event.node] != before
 
     def sample(self, at_ns: int, node: str) -> StatusSample:
-        """Return a node's state. The lag runs from the first entry that the node lacks to the newest entry.
+        """Return a node's state. Its lag is the time between its first missing entry and the newest entry.
 
-        A node also lacks the entries that it has stored but not applied, once another node has applied them.
+        An entry that the node has stored but not applied counts as missing once another node has applied it.
         """
         (role, epoch, degraded), lag_s = self.states[node], None
         if role is Role.REPLICA:

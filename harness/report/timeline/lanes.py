@@ -1,8 +1,7 @@
-"""The lane of a node: its role, and whether it is down, cut off, behind or deleting.
+"""Builds the node and fault lanes at the top of the timeline, and the lines of the replica lag chart.
 
-The lag of the replicas, on one grid of times.
-
-The rows at the top of the timeline, and the rows of the faults among them.
+A node's lane shows its role over time, and whether it is down, isolated, lagging or deleting log entries. A
+fault's lane shows when the fault was active.
 """
 
 from bisect import bisect_left, bisect_right
@@ -22,13 +21,13 @@ from harness.report import summary_text
 from harness.text import escape_invisible, plural
 
 MOST_KINDS = 8
-"""The most frequent kinds of fault get rows of their own. The others share the row "other"."""
+"""This many of the most frequent fault types get their own lanes. The rest share the lane "other"."""
 
 MOST_ROWS_OF_A_KIND = 3
 
 
 class TrackSpan(Struct, frozen=True, array_like=True):
-    """A period or a moment in a row. `look` has CSS classes, and `detail` appears on hover."""
+    """A period or an instant in a lane. `look` contains its CSS classes, and `detail` is shown on hover."""
 
     from_ns: int
     until_ns: int
@@ -38,7 +37,7 @@ class TrackSpan(Struct, frozen=True, array_like=True):
 
 
 class Track(Struct, frozen=True, kw_only=True):
-    """One row of the kind "node", "fault" or "explanation". Its periods and its moments are sorted by time."""
+    """One lane, whose `kind` is "node", "fault" or "explanation". Its periods and moments are sorted by time."""
 
     kind: str
     name: str
@@ -46,13 +45,13 @@ class Track(Struct, frozen=True, kw_only=True):
     moments: Sequence[TrackSpan] = ()
 
 
-def shown(text: str, most: int = 200) -> str:
-    """Return outside text as one short line without invisible characters."""
+def safe_label(text: str, most: int = 200) -> str:
+    """Shorten untrusted text to `most` characters, and escape its invisible characters."""
     return escape_invisible(text if len(text) <= most else f"{text[: most - 1]}…")
 
 
 def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
-    """Return a row for each kind of fault, and more rows where injections of one kind overlap."""
+    """Return a lane for each fault type, with extra lanes where injections of the same type overlap."""
     frequent = dict(Counter(injection.fault for injection in injections).most_common(MOST_KINDS))
     by_kind: dict[str, list[list[TrackSpan]]] = {}
     for injection in sorted(injections, key=lambda injection: injection.from_ns):
@@ -64,39 +63,39 @@ def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
         else:
             min(rows, key=lambda row: row[-1].until_ns).append(_band(injection, end_ns))
     return [
-        Track(kind="fault", name=shown(kind), periods=row) for kind, rows in by_kind.items() for row in rows
+        Track(kind="fault", name=safe_label(kind), periods=row)
+        for kind, rows in by_kind.items()
+        for row in rows
     ]
 
 
 def _band(injection: Injection, end_ns: int) -> TrackSpan:
-    inconclusive_finding = (
-        "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
-    )
-    label = " ".join(filter(None, (injection.fault, ", ".join(injection.aimed_at), inconclusive_finding)))
+    remark = "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
+    label = " ".join(filter(None, (injection.fault, ", ".join(injection.aimed_at), remark)))
     return TrackSpan(
         injection.from_ns,
         max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns),
-        "tl-band tl-doubted" if inconclusive_finding else "tl-band",
-        shown(f"{label} · {injection.detail}" if injection.detail else label),
+        "tl-band tl-unconfirmed" if remark else "tl-band",
+        safe_label(f"{label} · {injection.detail}" if injection.detail else label),
     )
 
 
 BEHIND_S = 0.25
-"""A replica is behind from this lag on."""
+"""A replica with at least this much lag is shown as behind."""
 
 DOWN, CUT, DELETING, BEHIND = CONDITIONS = ("tl-down", "tl-cut", "tl-deleting", "tl-behind")
-"""What may be wrong with a node, the gravest first."""
+"""The CSS classes of a node's abnormal conditions, the most severe first."""
 
 
 class NodeFacts(Struct, frozen=True, kw_only=True):
-    """What is known about the nodes. Samples and reports are sorted by time."""
+    """The recorded information about the nodes. Status samples and node events are sorted by time."""
 
     names: Sequence[str] = ()
     samples: Sequence[StatusSample] = ()
     reported: Sequence[events.NodeEvent] = ()
     unexpected_exits: Sequence[UnexpectedExit] = ()
     dropped_ns: Mapping[str, Sequence[int]] = {}
-    """For a system without reports: when each node acknowledged the writes that no node has in the end."""
+    """For a system without node events: the times at which each node acknowledged writes that were later lost."""
 
 
 def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns: int) -> Track:
@@ -108,7 +107,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     ]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
     lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
-    conditions = [*_struck(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
+    conditions = [*_fault_periods(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
         conditions += (
@@ -119,7 +118,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
-    # A node that deleted entries soon learns the new epoch. The label of the deletion outlasts that change.
+    # A node learns the new epoch soon after it deletes entries. That change must not end the deletion's label.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
     changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (
@@ -127,15 +126,15 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     )
     moments = [
         *_reported(reported),
-        *(_moment(at_ns, f"{node} {text}", grave=True) for at_ns, text in rejoins),
+        *(_moment(at_ns, f"{node} {text}", severe=True) for at_ns, text in rejoins),
         *(
-            _moment(unexpected_exit.at_ns, unexpected_exit.description, grave=True)
+            _moment(unexpected_exit.at_ns, unexpected_exit.description, severe=True)
             for unexpected_exit in unexpected_exits
         ),
     ]
     return Track(
         kind="node",
-        name=shown(node),
+        name=safe_label(node),
         periods=_overlaid([*conditions, *roles], end_ns),
         moments=sorted(moments, key=lambda moment: moment.from_ns),
     )
@@ -154,7 +153,7 @@ def _role(sample: StatusSample) -> tuple[str, str]:
 
 
 def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackSpan]:
-    """Turn times with a look and a label into periods. An empty look leaves a gap."""
+    """Convert (time, CSS class, label) changes into periods. An empty class leaves a gap."""
     changes = [next(same) for _, same in groupby(states, key=lambda state: state[1:])]
     return [
         TrackSpan(at_ns, until_ns, look, label)
@@ -163,39 +162,41 @@ def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackS
     ]
 
 
-def _struck(
+def _fault_periods(
     node: str, nodes: Sequence[str], injections: Sequence[Injection], end_ns: int
 ) -> Iterator[TrackSpan]:
-    """Yield the periods in which a proven fault kept the node down or cut off."""
+    """Yield the periods in which a confirmed fault kept the node down or isolated."""
     for injection in injections:
         if not injection.injection_proven:
             continue
         period = injection.from_ns, injection.healing_ns or injection.until_ns or end_ns
-        if node in injection.targets and injection.has_effect(Effect.SHUT_DOWN):  # it may work until its exit
+        if node in injection.targets and injection.has_effect(
+            Effect.SHUT_DOWN
+        ):  # It may serve until it exits.
             yield TrackSpan(injection.injected_ns or period[0], period[1], DOWN, "shut down")
         elif node in injection.targets and injection.has_effect(Effect.KILLED):
             yield TrackSpan(*period, DOWN, f"down ({injection.fault})")
         elif node in injection.targets and injection.has_effect(Effect.PAUSED):
             yield TrackSpan(*period, DOWN, "paused")
-        elif label := _cut_off(node, nodes, injection):
+        elif label := _partition_label(node, nodes, injection):
             yield TrackSpan(*period, CUT, label)
 
 
-def _cut_off(node: str, nodes: Sequence[str], injection: Injection) -> str:
-    """Say from whom an injection separates the node. If a minority is cut off, the majority is not."""
+def _partition_label(node: str, nodes: Sequence[str], injection: Injection) -> str:
+    """Describe how a partition affects the node. If a minority is isolated, the majority gets no label."""
     links = {link for evidence in injection.injected for link in evidence.cut}
     apart = {one: [b for b in nodes if (one, b) in links or (b, one) in links] for one in (*nodes, CLIENTS)}
     minority = [one for one in nodes if 2 * len(apart[one]) >= len(nodes)]
     others = apart[node] if node in minority or not minority else []
     if others and len(others) == len(nodes) - 1:
         both_ways = all((node, other) in links and (other, node) in links for other in others)
-        return "cut off" if both_ways else "cut off one way"
+        return "isolated" if both_ways else "isolated one way"
     names = ", ".join([*others, CLIENTS] if node in apart[CLIENTS] else others)
-    return names and f"cut off from {names}"
+    return names and f"isolated from {names}"
 
 
 def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> TrackSpan:
-    """Let a node that is down stay so until it reports its next start."""
+    """Extend a period in which a node is down until the node's next start event."""
     if not period.label.startswith("down"):
         return period
     return replace(period, until_ns=max(period.until_ns, _next(starts_ns, period.from_ns, end_ns)))
@@ -215,7 +216,7 @@ def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, st
 
 
 def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[tuple[int, str]]:
-    """Yield the moments at which a former primary became a replica, and so gave up its lost writes."""
+    """Yield the times at which a former primary became a replica and discarded writes that it had acknowledged."""
     counted = 0
     for role in roles:
         if role.look == "tl-replica" and (count := bisect_right(dropped_ns, role.from_ns) - counted):
@@ -224,21 +225,21 @@ def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[
 
 
 def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[TrackSpan]:
-    """Yield the notable reports, without immediate repetitions."""
+    """Yield a marker for each node event that is not routine, skipping consecutive duplicates."""
     notable = (event for event in reported if not summary_text.is_routine(event))
     for text, same in groupby(notable, key=summary_text.describe):
         event = next(same)
         yield _moment(
-            event.at_ns, f"{event.node} {text}", grave=isinstance(event, events.Truncated | events.Damaged)
+            event.at_ns, f"{event.node} {text}", severe=isinstance(event, events.Truncated | events.Damaged)
         )
 
 
-def _moment(at_ns: int, text: str, *, grave: bool) -> TrackSpan:
-    return TrackSpan(at_ns, at_ns, "tl-moment tl-grave" if grave else "tl-moment", "", shown(text))
+def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:
+    return TrackSpan(at_ns, at_ns, "tl-moment tl-severe" if severe else "tl-moment", "", safe_label(text))
 
 
 def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
-    """Combine overlapping periods into one sequence. Among equals, the earlier one in `periods` comes first."""
+    """Merge overlapping periods into one sequence. Of two equally severe periods, the one listed first is used."""
     edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
     active, states = set[int](), []
     for at_ns, together in groupby(edges, key=lambda edge: edge[0]):
@@ -249,30 +250,32 @@ def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
 
 
 def _state(active: Sequence[TrackSpan]) -> tuple[str, str]:
-    """Return the look and the label of the gravest condition and the role."""
-    if any(each.look == CUT for each in active):  # the cut explains the silence
+    """Return the CSS classes and the label for the node's most severe condition and its role."""
+    if any(
+        each.look == CUT for each in active
+    ):  # The partition already explains why the node does not answer.
         active = [each for each in active if each.label != "no answer"]
     parts = [each for look in CONDITIONS for each in active if each.look == look][:1]
     if not (parts and parts[0].look == DOWN):
         parts += (each for each in active if each.look not in CONDITIONS)
-    return " ".join(each.look for each in parts), shown(" · ".join(each.label for each in parts))
+    return " ".join(each.look for each in parts), safe_label(" · ".join(each.label for each in parts))
 
 
 MOST_TIMES = 4000
 
 
 class LagLines(Struct, frozen=True, kw_only=True):
-    """The lag of each node in nanoseconds at the times `at`. It is None while the node is no running replica."""
+    """Each node's lag in nanoseconds at the times `at`. A value is None unless the node is a running replica."""
 
     at: Sequence[int]
     nodes: Sequence[str]
     lines: Sequence[Sequence[int | None]]
 
 
-def of(
+def lag_lines(
     samples: Sequence[StatusSample], lanes: Mapping[str, Track], start_ns: int, end_ns: int
 ) -> LagLines | None:
-    """Return the lines, or None if no lag is known. A long run keeps the highest lag of each period."""
+    """Return the lag lines, or None if no lag is known. A long run keeps only each interval's highest lag."""
     measured = [sample for sample in samples if start_ns <= sample.at_ns <= end_ns and sample.node in lanes]
     times = sorted({sample.at_ns for sample in measured})
     times = times[:: -1 - len(times) // MOST_TIMES][::-1]

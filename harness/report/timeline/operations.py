@@ -1,8 +1,7 @@
-"""Packs the operations of a history into a page of bounded size.
+"""Packs the operations of a history for the timeline, so that the size of the page is bounded.
 
-The page describes some operations singly. All others are counted by time, outcome, name and latency, so that the
-page can compute throughput and quantiles for any period and any filter. Each operation is in exactly one of the
-two parts.
+The page describes some operations individually. All other operations are only counted by time, outcome, name and
+latency. From both sets together, the page can compute throughput and quantiles for any period and any filter.
 """
 
 import zlib
@@ -17,7 +16,7 @@ from numpy.typing import NDArray
 
 from harness.history import export
 from harness.history.history import History, Operation, Outcome
-from harness.report.timeline.lanes import shown
+from harness.report.timeline.lanes import safe_label
 from harness.text import quoted
 
 Ints = NDArray[np.int64]
@@ -36,28 +35,32 @@ MOST_COUNT_BYTES = 1_500_000
 MOST_NAMES = 12
 
 LEVELS_A_DECADE = 40
-"""Counted latencies are rounded to this many logarithmic steps, which changes them by at most 3 %."""
+"""The number of logarithmic steps per power of ten. Rounding a latency to a step changes it by at most 3%."""
 
 _LEVEL_BITS, _SERIES_BITS = 10, 6
 
 
 class Plotted(Struct, frozen=True, kw_only=True):
-    """Where each row of a history is drawn: at its return, or at its call if `took_ns` is -1."""
+    """The plot coordinates of a history. Each array has one element per operation."""
 
     at_ns: Ints
+    """The time of the response, or of the call if there was no response."""
     took_ns: Ints
+    """The latency, or -1 if there was no response."""
     layer: Ints
+    """The outcome, as an index into `LAYERS`."""
     name: Ints
+    """The operation's name, as an index into `names`."""
     names: tuple[str, ...]
 
     @staticmethod
     def of(history: History, lost: Ints) -> "Plotted":
-        """Place the operations. `lost` has the rows of the lost writes."""
+        """Compute the coordinates. `lost` contains the history indices of the lost writes."""
         layer = np.array([_LAYER_OF[op.outcome] for op in history], np.int64)
         layer[lost[layer[lost] == KEPT]] = LOST
         frequent = [name for name, _ in Counter(op.f for op in history).most_common()]
         codes = {name: min(rank, MOST_NAMES) for rank, name in enumerate(frequent)}
-        names = [shown(name, 40) for name in frequent[:MOST_NAMES]]
+        names = [safe_label(name, 40) for name in frequent[:MOST_NAMES]]
         call_ns = np.array([op.call_ns for op in history], np.int64)
         return_ns = np.array([-1 if op.return_ns is None else op.return_ns for op in history], np.int64)
         return Plotted(
@@ -74,13 +77,13 @@ class Plotted(Struct, frozen=True, kw_only=True):
         return self.name * len(LAYERS) + self.layer
 
 
-def singles(
+def select_detailed(
     history: History, plotted: Plotted, *, named: Ints, findings_ns: Sequence[int], faults_ns: Sequence[int]
 ) -> tuple[Ints, list[str]]:
-    """Choose the rows that the page describes singly, and return them by time with their descriptions.
+    """Choose the operations to describe individually. Return their indices and descriptions, sorted by time.
 
-    The rows that findings name, the slowest operations, those without an acknowledgement, and those nearest to
-    a finding or a fault take turns until the page is full.
+    Until the page is full, operations are taken in turn from these groups: those that findings refer to (`named`),
+    those nearest to a finding or a fault, those that were not acknowledged, and the slowest.
     """
     nearest, slowest = _by_distance(plotted, faults_ns), np.argsort(-plotted.took_ns, kind="stable")
     rank = np.full(len(history), np.iinfo(np.int64).max)
@@ -110,12 +113,12 @@ def _by_distance(plotted: Plotted, moments_ns: Sequence[int]) -> Ints:
     return by_time[np.argsort(distance, kind="stable")]
 
 
-def counted(plotted: Plotted, without: Ints) -> tuple[int, int, bytes]:
-    """Count the operations in the shortest slices of time that fit on the page.
+def count_operations(plotted: Plotted, without: Ints) -> tuple[int, int, bytes]:
+    """Count the operations, except those in `without`, using the shortest time slices that fit on the page.
 
     Returns the start of the first slice, the length of a slice (a power of ten), and a zlib stream. The stream has
-    four columns of 32 bits: slices since the previous row, series, level of latency (0: no answer), and count. It
-    stores the lowest bytes of a column first, then the next bytes, because that compresses best.
+    four 32-bit columns: slices since the previous row, series, latency level (0 for no response), and count. Each
+    column stores the lowest byte of all values first, then the next byte, and so on, because that compresses best.
     """
     at_ns, took_ns, series = (
         np.delete(each, without) for each in (plotted.at_ns, plotted.took_ns, plotted.series)
@@ -148,8 +151,8 @@ def _describe(op: Operation) -> str:
         words += ("→", op.error)
     if op.degraded:
         words.append("(degraded)")
-    call = shown(" ".join(filter(None, words)), 140)
-    return f"{call}\t{op.id}\t{op.process}\t{shown(op.node or '', 40)}"
+    call = safe_label(" ".join(filter(None, words)), 140)
+    return f"{call}\t{op.id}\t{op.process}\t{safe_label(op.node or '', 40)}"
 
 
 def _values(values: Sequence[Any], depth: int) -> str:
@@ -162,7 +165,7 @@ def _values(values: Sequence[Any], depth: int) -> str:
 def _value(value: Any, depth: int) -> str:
     match value:
         case str():
-            return quoted(shown(value, 32))
+            return quoted(safe_label(value, 32))
         case list() | tuple():
             return f"[{_values(value, depth - 1) if depth else '…'}]"
         case dict():

@@ -1,4 +1,7 @@
-"""The picture of the whole run, which a page shows without script. All coordinates are percentages."""
+"""Draws the static timeline of a whole run, which the page shows without JavaScript.
+
+All coordinates are percentages of a chart's width or height.
+"""
 
 import datetime
 import math
@@ -13,30 +16,30 @@ from harness.report.timeline.operations import LAYERS, LOST, Plotted
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
-"""The picture shows one point, and one period of each look, in each bucket of this grid."""
+"""The resolution of the picture. Points or periods of one style that share a grid position are drawn once."""
 
 LEAST_LAG_NS = 300_000_000
-"""The axis of the lag reaches at least this far, so that a healthy replica's line is flat."""
+"""The lag axis extends at least to this value, so that a healthy replica's line looks flat."""
 
 
 class TimeAxis(Struct, frozen=True, kw_only=True):
-    """The period of the timeline."""
+    """The time range of the timeline. `unix_ms` is the wall-clock time of run time 0, if it is known."""
 
     start_ns: int
     end_ns: int
     unix_ms: int | None
 
     def x(self, at_ns: float) -> float:
-        """Return the position of a time."""
+        """Return the horizontal position of a time, in percent."""
         return round(min(100.0, max(0.0, 100 * (at_ns - self.start_ns) / (self.end_ns - self.start_ns))), 2)
 
     def ticks(self) -> range:
-        """Return a few round times."""
+        """Return a few round times at which to label the axis."""
         step = int(_round_step(max(1, (self.end_ns - self.start_ns) / 6)))
         return range(self.start_ns + -self.start_ns % step, self.end_ns + 1, step)
 
     def run_time(self, at_ns: int, step_ns: int = 1_000_000) -> str:
-        """Return a time with enough digits to tell times apart that differ by `step_ns`."""
+        """Format a time with enough digits to distinguish times that are `step_ns` apart."""
         digits = max(0, 10 - len(str(step_ns)))
         return f"{at_ns / 1e9:.{digits}f} s"
 
@@ -53,7 +56,7 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
         return f"{ns / 1000**unit:g} {('ns', 'µs', 'ms', 's')[unit]}"
 
     def visible(self, stretches: Iterable[TrackSpan], columns: int = _COLUMNS) -> list[TrackSpan]:
-        """Return the stretches on the axis. Of those that look alike and end in one column, the first is kept."""
+        """Return the spans within the axis. Keep only one span for each style and ending column."""
         kept: dict[tuple[str, int], TrackSpan] = {}
         for each in stretches:
             if each.until_ns >= self.start_ns and each.from_ns <= self.end_ns:
@@ -93,7 +96,7 @@ def rates(plotted: Plotted, axis: TimeAxis) -> Panel:
 
 
 def decades(plotted: Plotted) -> tuple[int, int]:
-    """Return the powers of ten between which all latencies lie. The few that are far quicker count as lowest."""
+    """Return the powers of ten that bound the latency axis. The fastest 0.1% of operations may lie below it."""
     took_ns = plotted.took_ns[plotted.took_ns > 0]
     if not len(took_ns):
         return 0, 2
@@ -102,7 +105,7 @@ def decades(plotted: Plotted) -> tuple[int, int]:
 
 
 def latency(plotted: Plotted, axis: TimeAxis) -> Panel:
-    """Return the points of all operations, and the median and the 99th percentile of those acknowledged."""
+    """Return the latency chart: all operations as points, and the median and p99 of acknowledged operations."""
     (low, high), edges, paths = decades(plotted), _edges(axis, len(plotted.at_ns)), {}
     powers = np.where(plotted.took_ns < 0, high, np.log10(np.maximum(plotted.took_ns, 10**low)))
     x, height = (plotted.at_ns - axis.start_ns) / (axis.end_ns - axis.start_ns), (powers - low) / (high - low)

@@ -123,8 +123,8 @@ def test_an_interrupted_verification_says_how_to_resume(home: Path, tmp_path: Pa
         refused = acked(tmp_path, f"{line} --resume {directory}")[1]
         process.send_signal(signal.SIGINT)
         out, _ = process.communicate()
-    assert "another command still works" in refused["error"]
-    assert process.returncode == 130 and f"to go on: acked {line} --resume {directory}\n" in out
+    assert "another command is still using" in refused["error"]
+    assert process.returncode == 130 and f"to resume: acked {line} --resume {directory}\n" in out
     code, result = acked(tmp_path, f"{line} --resume {directory} --budget 1s")
     assert (code, states(result)) == (2, {"calm": "not run"})
     assert "resumed 1 time" in result["about"]

@@ -80,13 +80,13 @@ def test_a_mode_is_listed_with_its_machines_and_default_settings() -> None:
 
 
 @pytest.mark.needs("machines")
-def test_a_case_says_what_to_install(tmp_path: Path) -> None:
+def test_a_known_issue_says_what_to_install(tmp_path: Path) -> None:
     (issue,) = list_entries("scenarios", "litestream-stops", ACKED_RELEASES=str(tmp_path)).values()
     assert "acked system install litestream 0.5.6" in issue["backends"]["local"]["why"]
     assert issue["backends"]["sim"]["works"] is False
 
 
-def test_a_misspelt_case_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_misspelled_scenario_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["list", "scenarios", "reddis"]) == 64
     assert "did you mean 'redis'?" in capsys.readouterr().err
 

@@ -310,7 +310,7 @@ def test_an_unwritable_report_turns_a_pass_into_an_error_and_keeps_a_violation(
         assert err == f"acked: {result['error']}\n"
 
 
-def test_an_unjudged_run_prints_the_command_that_judges_it(
+def test_an_unchecked_run_prints_the_command_that_checks_it(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     ran = conclude(monkeypatch, verdict=Verdict.INCONCLUSIVE, acknowledged=0, interrupted=True)
@@ -329,7 +329,7 @@ def test_an_unjudged_run_prints_the_command_that_judges_it(
         "INCONCLUSIVE: the run was interrupted before it could be judged",
         "",
         "tail (mode async, seed 3)",
-        f"  not applicable; `acked check {directory}` judges what was recorded",
+        f"  not checked; `acked check {directory}` checks what was recorded",
         f"kept in {directory}",
     ]
 
@@ -356,7 +356,7 @@ def test_a_run_that_is_killed_says_where_its_record_is(
     directory = (tmp_path / "runs" / "latest").resolve()
     assert (code, json.loads(out)["verdict"]) == (3, "error")
     assert err == (
-        f"acked: the run was killed (SIGKILL); `acked check {directory}` judges what was recorded\n"
+        f"acked: the run was killed (SIGKILL); `acked check {directory}` checks what was recorded\n"
     )
 
 
@@ -416,11 +416,11 @@ def test_a_verification_reports_every_test_case(
         ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
         ("starved-once", [], (0, "flaky")),
         ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
-        ("skipped", [], (2, "INCONCLUSIVE: no failure passed; 1 run was skipped: async-primary-destroyed")),
+        ("skipped", [], (2, "INCONCLUSIVE: no scenario passed; 1 run was skipped: async-primary-destroyed")),
         (
             "skipped",
             ["--allow-skipped"],
-            (0, "PASSED: no failure passed; 1 run was skipped: async-primary-destroyed"),
+            (0, "PASSED: no scenario passed; 1 run was skipped: async-primary-destroyed"),
         ),
     ],
 )
@@ -515,7 +515,7 @@ def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.Mon
     behave(monkeypatch, {})
     out = acked("verify", "--mode=async", "--scenario=none", "--scenario=primary-destroyed")[1]
     lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
-    assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 failure."]
+    assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 scenario."]
 
 
 def test_an_override_reaches_every_test_case(

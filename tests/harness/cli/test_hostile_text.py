@@ -28,7 +28,7 @@ class Quotes(Checker):
 """
 
 
-def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Path) -> None:
+def test_a_value_can_neither_known_bad_configuration_the_terminal_nor_forge_a_line(tmp_path: Path) -> None:
     (tmp_path / "quotes.py").write_text(CHECKER)
     (tmp_path / "s.yaml").write_text(
         "{name: s, mode: async, backend: sim, time_limit_s: 0.3, checkers: ['./quotes.py:Quotes']}"
@@ -46,7 +46,7 @@ def test_a_value_can_neither_control_the_terminal_nor_forge_a_line(tmp_path: Pat
     assert text.count("<script>") == text.count("'sha256-"), "only the page's own scripts"
 
 
-def test_an_error_message_escapes_control_characters_in_a_file_name(
+def test_an_error_message_escapes_known_bad_configuration_characters_in_a_file_name(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["check", "no\x1b[2Jfile"]) == ExitCode.USAGE

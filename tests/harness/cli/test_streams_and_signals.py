@@ -47,7 +47,7 @@ END = "    __main__.main()\n"
 
 PASS = ["run", "s.yaml", "--json"]
 VERIFY = ["verify", "--mode", "async", "--scenario", "none", "--json"]
-NOT_WRITTEN = "acked: standard output can't be written: No space left on device\n"
+NOT_WRITTEN = "acked: standard output cannot be written: No space left on device\n"
 
 
 @pytest.fixture(autouse=True)

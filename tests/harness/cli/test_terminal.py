@@ -124,7 +124,7 @@ def test_a_verification_counts_its_runs(lost: tuple[Path, Output]) -> None:
     with acked(directory, "verify", "s.yaml", "--backend", "sim") as output:
         output.until()
     assert "1 run done" in output.text
-    assert "Confidence" in output.text and "what failed, again: acked run" in output.text
+    assert "Confidence" in output.text and "to rerun what failed: acked run" in output.text
 
 
 @pytest.mark.needs("machines")
@@ -147,7 +147,9 @@ def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-def test_text_from_a_plugin_cannot_control_the_terminal(tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_text_from_a_plugin_cannot_known_bad_configuration_the_terminal(
+    tmp_path: Path, options: tuple[str, ...]
+) -> None:
     (tmp_path / "evil.py").write_text(r"""
 import warnings
 EVIL = "\x1b[2J\x9b\u202e\x07"

@@ -180,7 +180,7 @@ def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytes
     answer(monkeypatch, {}, stop_after=1)
     code, out, _ = acked(command=planted_bugs.command)
     assert code == 130
-    assert "to go on: python -m tests.support.campaigns.planted_bugs " in out
+    assert "to resume: python -m tests.support.campaigns.planted_bugs " in out
     assert f"INCONCLUSIVE: 0 of {len(BUGS)} planted bugs found" in out
 
 

@@ -142,7 +142,7 @@ def test_a_test_case_that_can_never_fit_is_named_and_strange_nightly_runs_do_no_
         batch_directory.save_record(home.parents[1], nightly_run(name, started=day(on)).record)
     plan("reference", budget="1s")
     done = subprocess.run(NIGHTLY, capture_output=True, text=True, timeout=600, check=False)
-    assert done.returncode == 2 and "s.reference.semi_sync.sim can't run" in done.stderr
+    assert done.returncode == 2 and "s.reference.semi_sync.sim cannot run" in done.stderr
     assert "future has a later start time" in done.stderr
 
 

@@ -23,7 +23,7 @@ def run(**changes):
 
 
 def test_the_risk_bound_follows_the_rule_of_three():
-    sure = confidence.of([run()])
+    sure = confidence.from_runs([run()])
     assert sure.sentence == (
         "0 of 48,211 writes lost over 37 failovers: if failovers like these are independent, "
         "fewer than one in 12 loses a write (95 % confidence)"
@@ -33,7 +33,7 @@ def test_the_risk_bound_follows_the_rule_of_three():
 
 def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
     for failovers in range(10, 500):
-        sentence = confidence.of([run(failovers=failovers)]).sentence
+        sentence = confidence.from_runs([run(failovers=failovers)]).sentence
         one_in = int(sentence.partition("one in ")[2].split()[0])
         assert (1 - 1 / one_in) ** failovers < 0.05
 
@@ -43,14 +43,14 @@ def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
     [
         ([run(failovers=9)], "Only 9 failovers counted"),
         ([run(failovers=0)], "No failover counted"),
-        ([run(verdict=Verdict.INCONCLUSIVE)], "The run could not be judged"),
-        ([run(failovers=9), run(verdict=Verdict.ERROR)], "1 of 2 runs could not be judged"),
+        ([run(verdict=Verdict.INCONCLUSIVE)], "The run could not be checked"),
+        ([run(failovers=9), run(verdict=Verdict.ERROR)], "1 of 2 runs could not be checked"),
         ([run(lost=None, looked_for=0)], "did not look for 48,211"),
         ([run(backend="sim", failovers=9, name=name) for name in "ab"], "1 simulated run repeated a seed"),
     ],
 )
 def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
-    sure = confidence.of(runs)
+    sure = confidence.from_runs(runs)
     assert sure.sentence is None
     assert weakness in " ".join(sure.weaknesses)
 
@@ -66,11 +66,14 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):
-    assert confidence.of([run(backend="sim"), other]).sentence is None
+    assert confidence.from_runs([run(backend="sim"), other]).sentence is None
 
 
 def test_real_runs_count_with_any_seed_and_simulated_runs_with_distinct_seeds():
-    assert confidence.of([run(), run(), run(backend="sim"), run(backend="sim", seed=2)]).failovers == 4 * 37
+    assert (
+        confidence.from_runs([run(), run(), run(backend="sim"), run(backend="sim", seed=2)]).failovers
+        == 4 * 37
+    )
 
 
 def test_faults_and_checks_that_showed_nothing_are_named():
@@ -82,13 +85,13 @@ def test_faults_and_checks_that_showed_nothing_are_named():
     ]
     planned = [FaultStep(fault=name, otherwise="kill", at_s=0) for name in ("power-cut", "pause", "slow")]
     checks = not_applicable("copies", "no reports"), result_of("durability", "")
-    assert confidence.of(
+    assert confidence.from_runs(
         [run(faults=preconditions.tally(planned, injections), checks=checks, clients_s=4)]
     ).weaknesses == (
         "The clients worked for only 4.0 s. Defects that need more time or data stay hidden.",
         "1 fault was skipped: power-cut.",
         "1 fault was idle, with nothing to act on: pause.",
-        "1 fault was not proved to have acted and healed: slow.",
+        "1 fault was not confirmed to have taken effect and healed: slow.",
         "1 check did not apply: copies.",
     )
 

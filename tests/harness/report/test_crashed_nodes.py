@@ -1,4 +1,4 @@
-"""The report of a node that dies: which node, how it died, its last output, and where its log is."""
+"""The report of a node that crashes: which node, how it exited, its last output, and where its log is."""
 
 import json
 import subprocess

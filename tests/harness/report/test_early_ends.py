@@ -1,4 +1,4 @@
-"""A run that ends early says why once, and shows no figures that nobody measured."""
+"""A run that ends early says why once, and shows no statistics that nobody measured."""
 
 from pathlib import Path
 

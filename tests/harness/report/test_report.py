@@ -148,7 +148,8 @@ def verification(text: str = "plain") -> BatchResult:
     test_cases.append(TestCaseResult(name=text, state=TestCaseState.NOT_RUN, headline=text))
     shortest = Counterexample(file=text, faults=1, operations=3, complete=True, run=run.directory)
     finding = BatchFinding(
-        key=text, system=text, title=text, sentence=text, runs=1, lost=3, test_cases=(text,), seeds=(7,), example=run,
+        key=text, system=text, title=text, sentence=text, runs=1, lost=3, test_cases=(text,), seeds=(7,),
+        example=run,
         shortest=shortest, notes=(text,),
     )  # fmt: skip
     sections = (Section(text, (text,)), Section(text, columns=(text, text), rows=((text, text),)))
@@ -266,7 +267,7 @@ def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_guarantee() -> None
 
 def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None:
     result = verification()
-    headline = "; ".join((overview.kept(result.test_cases), *overview.troubles(result.test_cases)))
+    headline = "; ".join((overview.describe_passes(result.test_cases), *overview.troubles(result.test_cases)))
     text = Tags(batch_report.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
     for expected in (
         "12 of 3,248 acknowledged",
@@ -275,7 +276,7 @@ def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None
         "2 test cases outside",
         "1 of 5 kept its guarantee; 1 broke its guarantee: plain",
         "1 ended in an error: plain",
-        "1 could not be judged: plain",
+        "1 was inconclusive: plain",
         "1 was not run: plain",
         "a gap",
         "Shrunk to 1 fault and 3 operations",
@@ -284,7 +285,7 @@ def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None
         assert expected in text
 
 
-def test_results_of_one_case_on_several_kinds_of_machines_are_shown_side_by_side() -> None:
+def test_results_of_one_test_case_on_several_backends_are_shown_side_by_side() -> None:
     outcome = verification()
     test_cases = tuple(
         replace(

@@ -19,7 +19,7 @@ from harness.history.history import History, Operation, Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause
 from harness.report import run_page, sequence
-from harness.report.sequence import CLIENTS, Chart, Gap, Row, around, fold_repeats, marked
+from harness.report.sequence import CLIENTS, Chart, Gap, Row, excerpt, fold_repeats, mark_cause
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.workloads.standard import append
@@ -58,7 +58,7 @@ LOSS = RootCause(
 
 def chart_of(directory: Path) -> Chart:
     recording = Recording(directory)
-    return sequence.of(recording, run_analysis.analyse(recording).causes)
+    return sequence.build_chart(recording, run_analysis.analyse(recording).causes)
 
 
 def make_row(at_s: float, text: str, *, who: str | None = "n1", kind: str = "routine") -> Row:
@@ -67,7 +67,7 @@ def make_row(at_s: float, text: str, *, who: str | None = "n1", kind: str = "rou
 
 def lines_of(rows: Iterable[Row | Gap], columns: tuple[str, ...] = ("n1",)) -> list[str]:
     chart = Chart(columns=(CLIENTS, *columns), rows=tuple(rows), violations=())
-    return sequence.drawn(chart).splitlines()
+    return sequence.format_chart(chart).splitlines()
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +106,7 @@ def test_padding_is_left_out_and_short_words_are_kept_whole() -> None:
     assert brief("a  b ..... 1000000000") == "a  b ..... 1000000000"
 
 
-def test_repeated_events_of_a_node_are_folded() -> None:
+def test_repeated_events_of_a_node_are_collapsed() -> None:
     again = [make_row(number, "CUTS 2:3 off its log", kind="major") for number in range(50)]
     other = make_row(20.5, "CUTS 2:3 off its log", who="n2", kind="major")
     rows = fold_repeats(sorted([*again, other], key=lambda row: row.at_ns))
@@ -118,7 +118,7 @@ def test_repeated_events_of_a_node_are_folded() -> None:
     ]
 
 
-def test_few_repeats_and_client_calls_are_not_folded() -> None:
+def test_few_repeats_and_client_calls_are_not_collapsed() -> None:
     few = [make_row(number, "has 1:1 on disk") for number in range(5)]
     calls = [make_row(10 + number, "→ append", who=CLIENTS, kind="call") for number in range(9)]
     assert fold_repeats([*few, *calls]) == [*few, *calls]
@@ -135,11 +135,11 @@ def test_an_excerpt_keeps_the_marked_fault_lost_write_and_last_row_before_the_lo
     rows[400], rows[acknowledged] = (replace(rows[at], operation=7) for at in (400, acknowledged))
     kept = [
         row
-        for row in around(marked(rows, replace(LOSS, lost_ns=(last + 1) * S)), [], most=5)
+        for row in excerpt(mark_cause(rows, replace(LOSS, lost_ns=(last + 1) * S)), [], most=5)
         if isinstance(row, Row)
     ]
     assert {row.text: row.marks for row in kept} == {
-        "30": ("the fault that matters",),
+        "30": ("the fault that caused the violation",),
         "400": (),
         f"{acknowledged}": ("the lost write",),
         f"{last}": ("the last row before the loss became certain",),
@@ -150,7 +150,7 @@ def test_an_excerpt_keeps_the_marked_fault_lost_write_and_last_row_before_the_lo
 
 def test_a_write_that_survived_with_too_few_copies_is_not_called_lost() -> None:
     rows = [replace(make_row(number, "ok", kind="ok"), operation=number) for number in range(12)]
-    shown = marked(rows, replace(LOSS, operation=2, lost_ns=10 * S))
+    shown = mark_cause(rows, replace(LOSS, operation=2, lost_ns=10 * S))
     assert {row.operation: row.marks for row in shown if row.marks} == {
         2: ("the operation that shows the violation",),
         7: ("the lost write",),
@@ -160,7 +160,7 @@ def test_a_write_that_survived_with_too_few_copies_is_not_called_lost() -> None:
 
 def test_every_lost_write_is_labelled_as_lost() -> None:
     rows = [replace(make_row(number, "ok", kind="ok"), operation=number) for number in range(12)]
-    shown = marked(rows, replace(LOSS, lost="2-3,7,10"))
+    shown = mark_cause(rows, replace(LOSS, lost="2-3,7,10"))
     assert [row.operation for row in shown if row.text == "ok (lost)"] == [2, 3, 7, 10]
 
 
@@ -171,7 +171,7 @@ def test_a_fault_is_shown_at_its_start_and_not_when_a_probe_confirmed_it() -> No
     assert (row.at_ns, row.injection) == (S, 4)
 
 
-def test_a_system_without_reports_shows_its_changes_of_role() -> None:
+def test_a_system_without_node_events_shows_its_changes_of_role() -> None:
     roles = (Role.REPLICA, Role.REPLICA, None, Role.PRIMARY)
     rows = sequence.role_changes(
         StatusSample(at_ns=at, node="n2", role=role) for at, role in enumerate(roles)
@@ -186,7 +186,7 @@ def test_a_system_without_reports_shows_its_changes_of_role() -> None:
 def test_the_excerpt_of_a_long_run_keeps_the_rows_around_explanation_steps_and_faults() -> None:
     rows = [make_row(number, f"has 1:{number} on disk") for number in range(1000)]
     rows[300] = make_row(300, "pause n1", who=None, kind="fault")
-    kept = around(rows, [700 * S], most=40)
+    kept = excerpt(rows, [700 * S], most=40)
     shown = [row.at_ns // S for row in kept if isinstance(row, Row)]
     assert shown == [*range(294, 307), *range(687, 714)]
     assert [row.rows for row in kept if isinstance(row, Gap)] == [294, 380, 286]
@@ -198,7 +198,7 @@ def test_many_faults_do_not_crowd_out_the_rows_around_explanation_steps() -> Non
         for number in range(2000)
     ]
     rows = [replace(row, injection=number // 10) for number, row in enumerate(rows)]
-    kept = around(rows, [1800 * S, 1900 * S], most=40)
+    kept = excerpt(rows, [1800 * S, 1900 * S], most=40)
     shown = {row.at_ns // S for row in kept if isinstance(row, Row)}
     assert shown >= {*range(1796, 1805), *range(1896, 1905)}
 
@@ -210,7 +210,7 @@ def test_many_faults_do_not_crowd_out_the_rows_around_explanation_steps() -> Non
 )
 def test_every_omitted_row_is_counted_in_a_gap(count: int, at_s: list[int], most: int) -> None:
     rows = [make_row(number, f"{number}") for number in range(count)]
-    kept = around(rows, [each * S for each in at_s], most=most)
+    kept = excerpt(rows, [each * S for each in at_s], most=most)
     shown = [row for row in kept if isinstance(row, Row)]
     assert shown == sorted(shown, key=lambda row: row.at_ns)
     assert len(shown) == min(count, most)
@@ -345,7 +345,7 @@ def test_calls_and_answers_share_a_number_and_those_of_the_harness_are_named(rec
 
 def test_only_the_first_three_violations_are_listed() -> None:
     violations = [replace(LOSS, title=f"write {number}") for number in range(5)]
-    text = sequence.drawn(Chart(columns=(CLIENTS,), rows=(), violations=tuple(violations)))
+    text = sequence.format_chart(Chart(columns=(CLIENTS,), rows=(), violations=tuple(violations)))
     assert [f"write {number}" in text for number in range(5)] == [True, True, True, False, False]
     assert "2 more violations" in text
 
@@ -379,7 +379,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
         )
         return {
             row
-            for row in sequence.of(Recording(recorded), [cause]).rows
+            for row in sequence.build_chart(Recording(recorded), [cause]).rows
             if isinstance(row, Row) and row.marks
         }
 
@@ -391,7 +391,7 @@ def test_a_very_long_run_has_the_same_marks(recorded: Path, monkeypatch: pytest.
 
 
 def test_the_explanation_of_a_primary_without_a_fence_can_be_read_in_a_minute(recorded: Path) -> None:
-    lines = sequence.drawn(sequence.chart_of(recorded)).splitlines()
+    lines = sequence.format_chart(sequence.chart_of(recorded)).splitlines()
     assert len(lines) < 200
     assert any("left out)" in line for line in lines)
-    assert any(line.startswith("FAILED, says ") for line in lines)
+    assert any(line.startswith("FAILED, reported by ") for line in lines)

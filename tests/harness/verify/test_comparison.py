@@ -33,7 +33,10 @@ def done(tmp_path_factory):
 
 
 def texts(done):
-    return {name: [value.text for value in row] for name, row in comparison.of(done, "sim").rows.items()}
+    return {
+        name: [value.text for value in row]
+        for name, row in comparison.compare_modes(done, "sim").rows.items()
+    }
 
 
 def milliseconds(row):
@@ -41,12 +44,12 @@ def milliseconds(row):
 
 
 def test_the_simulated_store_behaves_as_the_example_says(done):
-    rows, found = comparison.of(done, "sim").rows, texts(done)
+    rows, found = comparison.compare_modes(done, "sim").rows, texts(done)
     assert found["Copies at the acknowledgement"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
     loses, keeps = "loses writes", "loses nothing"
-    assert found["The primary is lost"] == [loses, keeps, keeps, keeps]
-    assert found["The primary is lost, and replicas lose power as well"] == [loses, loses, keeps, keeps]
-    assert rows["The primary is lost"][0].detail.startswith(f"{done[0][1].lost} of ")
+    assert found["The primary is destroyed"] == [loses, keeps, keeps, keeps]
+    assert found["The primary is destroyed, and replicas lose power as well"] == [loses, loses, keeps, keeps]
+    assert rows["The primary is destroyed"][0].detail.startswith(f"{done[0][1].lost} of ")
     near, far = (milliseconds(found[f"Latency at a round trip of {trip} ms"]) for trip in (2, 20))
     assert [round((b - a) / 18) for a, b in zip(near, far, strict=True)] == [0, 1, 1, 1]
     assert near[-1] >= near[0] + 2
@@ -70,10 +73,10 @@ def test_a_run_that_is_missing_or_without_a_verdict_measures_nothing(done):
     ]
     assert {row[-1] for row in texts(doubtful).values()} == {"not measured"}
     assert texts(done[:8])["At 20 ms, with a dead replica"] == ["not measured"] * 4
-    assert comparison.of(done[:1], "sim") is None
+    assert comparison.compare_modes(done[:1], "sim") is None
 
 
-def test_a_mode_is_not_called_safe_unless_both_failures_were_judged(done):
+def test_a_mode_is_not_called_safe_unless_both_scenarios_were_checked(done):
     half = [(test_case, result) for test_case, result in done if test_case.fault != "flush-pending"]
     assert texts(half)["Best for"][1:] == ["not measured"] * 3
 

@@ -1,4 +1,4 @@
-"""`acked system check` names the mistake of a wrong adapter, and passes the adapter once it is cured."""
+"""`acked system check` names the mistake of a wrong adapter, and passes the adapter once it is fixed."""
 
 import json
 from pathlib import Path
@@ -27,7 +27,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
         ("NeverHandsOver", "switchover", "no node has taken over"),
         ("Raises", "version", f"KeyError: 'n1' (in `version`, {ADAPTERS}:"),
         ("NeverReturns", "cancel", f"`status` has ignored its cancellation, and waits at {ADAPTERS}:"),
-        ("SpoiltConnection", "cancel", "since calls were cancelled (no status from n3"),
+        ("SpoiltConnection", "cancel", "after calls were cancelled (no status from n3"),
     ],
 )
 def test_only_the_step_with_the_mistake_is_wrong(

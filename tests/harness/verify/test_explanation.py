@@ -63,7 +63,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
     log.parent.mkdir(parents=True)
     log.write_text("LOG: ready\nPANIC: <i>torn\n")
     result, trials = verify(tmp_path, {"all-lose-power": LOST, "primary-isolated": LOST})
-    assert result.headline == "postgresql with <b>.conf loses acknowledged writes in 2 of 3 failures"
+    assert result.headline == "postgresql with <b>.conf loses acknowledged writes in 2 of 3 scenarios"
     assert [
         (cause.setting, cause.log) for each in result.configuration.explanations for cause in each.causes
     ] == [
@@ -86,7 +86,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
     [
         (PASSED, "tried   0 of 9 writes lost; median latency"),
         (LOST, "tried   still 7 of 9 writes lost"),
-        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "tried   no proof that it helps"),
+        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "tried   no evidence that it helps"),
         (None, "untried no run has tried"),
     ],
 )
@@ -104,8 +104,8 @@ def file_with(**values):
     [
         (PASSED, "Other settings can still lose writes. fix-all.conf also sets full_page_writes = on"),
         (LOST, "NOT ENOUGH: all-lose-power still loses writes with the fix (7 of 9"),
-        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "NO PROOF: all-lose-power"),
-        (None, "NO PROOF: all-lose-power"),
+        ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "NOT CONFIRMED: all-lose-power"),
+        (None, "NOT CONFIRMED: all-lose-power"),
     ],
 )
 def test_the_snippet_begins_with_what_it_does_not_achieve(tmp_path, trial, first):
@@ -121,13 +121,13 @@ def test_terminal_page_and_snippet_have_the_steps_and_the_bare_snippet_erases_no
         batch_report.render(result, None, ()),
         snippet,
     ):
-        assert "CONFIG SET appendonly yes" in text and "NO PROOF: primary-isolated" in text
+        assert "CONFIG SET appendonly yes" in text and "NOT CONFIRMED: primary-isolated" in text
     assert re.findall(r"(?m)^\w.*", snippet) == ["appendfsync always"]
 
 
 def test_an_untried_fix_has_its_steps_too(tmp_path):
     result, _ = verify(tmp_path, {}, system="redis", config=file_with())
-    assert "(only by the steps in fix-all.conf)" in result.configuration.not_tested[0]
+    assert "(follow the steps in fix-all.conf)" in result.configuration.not_tested[0]
     for text in (result.configuration.full_snippet.text, batch_report.render(result, None, ())):
         assert "CONFIG SET appendonly yes" in text
 
@@ -139,7 +139,7 @@ def test_an_untried_fix_has_its_steps_too(tmp_path):
         ("replicas-down", "rpl_semi_sync_source_wait_no_replica", 1),
     ],
 )
-def test_a_fix_also_mends_the_causes_that_the_first_one_hides(tmp_path, fault_scenario, name, value):
+def test_a_fix_also_removes_the_causes_that_the_first_one_hides(tmp_path, fault_scenario, name, value):
     config = file_with(**{name: str(1 - value)})
     result, (trial,) = verify(
         tmp_path, {fault_scenario: LOST}, system="mysql", config=config, fault_scenarios=(fault_scenario,)
@@ -160,25 +160,25 @@ def test_no_fix_makes_a_single_node_wait_for_a_replica(tmp_path, system):
 
 
 @pytest.mark.parametrize(
-    ("given", "blamed"),
+    ("given", "causes"),
     [
         ("failsafe_mode", ["check_timeline", "synchronous_mode"]),
         ("check_timeline", ["synchronous_mode"]),
         ("synchronous_mode", ["synchronous_mode_strict"]),
     ],
 )
-def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path, given, blamed):
+def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path, given, causes):
     lost, config = {"stale-node-returns": LOST}, file_with(**{f"patroni.{given}": "true"})
     mode = Mode.SEMI_SYNC if given == "synchronous_mode" else Mode.ASYNC
     result, (trial,) = verify(
         tmp_path, lost, system="patroni", mode=mode, config=config, fault_scenarios=tuple(lost)
     )
     (explanation,) = result.configuration.explanations
-    assert [cause.setting.removeprefix("patroni.") for cause in explanation.causes] == blamed
-    assert all(trial.scenario.settings["patroni"][name] for name in blamed)
+    assert [cause.setting.removeprefix("patroni.") for cause in explanation.causes] == causes
+    assert all(trial.scenario.settings["patroni"][name] for name in causes)
 
 
-def test_a_change_that_mends_two_causes_is_printed_once_after_both(tmp_path):
+def test_a_change_that_removes_two_causes_is_printed_once_after_both(tmp_path):
     result, _ = verify(tmp_path, {"all-lose-power": LOST})
     changes = {"a": "x = 1", "b": "y = 1", "c": "x = 1"}
     causes = [Blame(setting="", effect=key, log="", change=each, source="") for key, each in changes.items()]
@@ -186,7 +186,7 @@ def test_a_change_that_mends_two_causes_is_printed_once_after_both(tmp_path):
     assert [text for _, text in lines][:-1] == ["a", "c", "x = 1", "b", "y = 1"]
 
 
-def test_a_fix_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):
+def test_a_fix_that_removes_a_timeout_is_tried_beyond_that_timeout(tmp_path):
     sides = (ConfigLine(f"rpl_semi_sync_{side}_enabled", "1", "my.cnf:2") for side in ("source", "replica"))
     stock = Configuration(files=("my.cnf",), taken=tuple(sides))
     _, (trial,) = verify(
@@ -196,7 +196,7 @@ def test_a_fix_that_removes_a_time_out_is_tried_beyond_that_time_out(tmp_path):
     assert trial.scenario.faults[0].for_s > 10
 
 
-def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_path):
+def test_losses_come_first_and_another_violation_is_not_attributed_to_a_setting(tmp_path):
     result, trials = verify(tmp_path, {"all-lose-power": {**LOST, "lost": 0}, "primary-isolated": LOST})
     explained = [(each.fault_scenario, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
@@ -205,7 +205,7 @@ def test_losses_come_first_and_another_violation_is_not_blamed_on_a_setting(tmp_
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])
-def test_a_decisive_log_line_blames_its_setting_in_any_failure(tmp_path, line, causes):
+def test_a_decisive_log_line_implicates_its_setting_in_any_scenario(tmp_path, line, causes):
     log = tmp_path / "async-primary-restarts/logs/n2/postgres.log"
     log.parent.mkdir(parents=True)
     log.write_text(line)
@@ -229,19 +229,19 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
 @pytest.mark.parametrize(
     "outcome", [None, {**PASSED, "verdict": Verdict.INCONCLUSIVE}, {**PASSED, "lost": None}]
 )
-def test_the_answer_names_the_failures_that_a_risk_needs_if_none_of_them_was_judged(tmp_path, outcome):
+def test_the_answer_names_the_scenarios_that_a_risk_needs_if_none_of_them_was_checked(tmp_path, outcome):
     lines = (("fsync", "off"), ("synchronous_commit", "remote_write"), ("synchronous_standby_names", "*"))
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
     result, _ = verify(tmp_path, {"all-lose-power": outcome}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
     said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
-    assert "Acked judged none: all-lose-power" in said["fsync"]
-    assert "Acked judged none: flush-pending." in said["synchronous_commit"]
+    assert "Acked checked none: all-lose-power" in said["fsync"]
+    assert "Acked checked none: flush-pending." in said["synchronous_commit"]
 
 
 @pytest.mark.parametrize("outcome", [None, {**PASSED, "verdict": Verdict.ERROR}, {**PASSED, "lost": None}])
-def test_a_failure_that_was_not_judged_does_not_count_as_harmless(tmp_path, outcome):
+def test_a_scenario_that_was_not_checked_does_not_count_as_harmless(tmp_path, outcome):
     result, _ = verify(tmp_path, {"all-lose-power": outcome})
-    assert "loses no acknowledged write in 2 failures; Acked could not judge 1" in result.headline
+    assert "loses no acknowledged write in 2 scenarios; Acked could not check 1" in result.headline
 
 
 def test_the_cluster_is_printed_and_a_warning_stands_beside_the_verdict(tmp_path):
@@ -259,10 +259,10 @@ def test_a_refusal_names_the_line_of_the_option_that_the_server_names():
     assert describe_refusal(CONFIG, "^no: (.*)", "fsync failed") is None
 
 
-def test_the_headline_counts_a_failure_once_for_the_worst_that_it_did(tmp_path):
+def test_the_headline_counts_a_scenario_once_for_the_worst_that_it_did(tmp_path):
     outcomes = ({**LOST, "lost": 0}, LOST, {**LOST, "verdict": Verdict.INCONCLUSIVE})
     result, _ = verify(tmp_path, dict(zip(FAULT_SCENARIOS, outcomes, strict=True)))
-    assert result.headline.endswith("writes in 2 of 3 failures; it breaks another guarantee in 1")
+    assert result.headline.endswith("writes in 2 of 3 scenarios; it breaks another guarantee in 1")
 
 
 def probed(state, behaves_as):
@@ -275,7 +275,7 @@ def probed(state, behaves_as):
     return {**PASSED, "failovers": 0, "measurement": Measurement(copies=tuple(copies), behaves_as=behaves_as)}
 
 
-def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
+def test_the_probe_implicates_only_a_setting_that_skips_the_missing_copy(tmp_path):
     broken = {**probed("broken", None), "verdict": Verdict.FAILED}
     result, _ = verify(tmp_path, {"probe": broken}, probed("kept", Mode.ASYNC), fault_scenarios=("probe",))
     (explained,) = result.configuration.explanations
@@ -285,9 +285,9 @@ def test_the_probe_blames_only_a_setting_that_skips_the_missing_copy(tmp_path):
     assert page.count('class="lacking"') == 3 and page.count("not prove it") == 1 and "with the fix" in page
 
 
-def test_the_probe_alone_can_pass_and_says_that_no_failure_was_tried(tmp_path):
+def test_the_probe_alone_can_pass_and_says_that_no_scenario_was_tried(tmp_path):
     result, _ = verify(tmp_path, {"probe": probed("kept", Mode.ASYNC)}, fault_scenarios=("probe",))
-    assert result.verdict is Verdict.PASSED and result.headline.endswith("no failure was tried")
+    assert result.verdict is Verdict.PASSED and result.headline.endswith("no fault scenario was run")
 
 
 def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):

@@ -1,4 +1,4 @@
-"""Each failure has a control that it catches, and a control that gets a tick is noticed."""
+"""Each fault scenario detects a known-bad configuration, and a missed detection is reported."""
 
 import asyncio
 import math
@@ -33,7 +33,7 @@ PASSED, INCONCLUSIVE, ERROR, FAILED = Verdict
 ROOT = Path(__file__).parents[3]
 
 
-def test_every_failure_of_every_system_has_a_control_that_the_nightly_runs_run() -> None:
+def test_every_scenario_of_every_system_has_a_known_bad_configuration_that_the_nightly_runs_run() -> None:
     offered = {
         name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
     }
@@ -46,12 +46,14 @@ def test_every_failure_of_every_system_has_a_control_that_the_nightly_runs_run()
 
 
 @pytest.mark.parametrize("system", known_bad.SYSTEMS)
-def test_each_system_accepts_its_controls_and_their_failures_apply(system: str) -> None:
+def test_each_system_accepts_its_known_bad_configurations_and_their_scenarios_apply(system: str) -> None:
     assert {run.skipped for run in ControlRuns(Plan(system=system)).runs} == {None}
 
 
 @pytest.mark.parametrize("control", STORE, ids=lambda control: control.fault_scenario)
-def test_each_control_of_the_store_is_caught_in_simulation(tmp_path: Path, control: KnownBad) -> None:
+def test_each_known_bad_configuration_of_the_store_is_caught_in_simulation(
+    tmp_path: Path, control: KnownBad
+) -> None:
     suite = ControlRuns(Plan(backends=("sim",), fault_scenarios=(control.fault_scenario,)), repeat=size(1, 3))
     runs = [run for run in suite.runs if int(run.name[:2]) == STORE.index(control) + 1]
     assert runs
@@ -81,7 +83,7 @@ def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int
         ("logs-diverge", [(PASSED, 9)], FAILED, (1, 0, 1)),
     ],
 )
-def test_a_control_must_be_caught_in_every_run(
+def test_a_known_bad_configuration_must_be_caught_in_every_run(
     fault_scenario: str, second: list[Any], verdict: Verdict, counts: tuple[int, ...]
 ) -> None:
     result = conclude(fault_scenario, (FAILED, 3), *second)
@@ -90,12 +92,12 @@ def test_a_control_must_be_caught_in_every_run(
 
 
 @pytest.mark.parametrize("plan", [Plan(system="sqlite"), Plan(fault_scenarios=("none",))])
-def test_a_choice_without_a_control_is_refused(plan: Plan) -> None:
+def test_a_choice_without_a_known_bad_configuration_is_refused(plan: Plan) -> None:
     with pytest.raises(UsageError, match="has no control"):
         ControlRuns(plan)
 
 
-def test_the_page_shows_a_tick_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
+def test_the_page_shows_a_pass_mark_and_nothing_of_an_unfinished_batch(tmp_path: Path) -> None:
     result = conclude("primary-destroyed", (FAILED, 3), (PASSED, 0))
     for host, saved in (("quiet", result), ("busy", replace(result, interrupted=True))):
         (tmp_path / f"reference-{host}").mkdir()
@@ -128,7 +130,7 @@ def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResul
 
 @pytest.mark.parametrize("fault_scenario", ["primary-destroyed", "primary-isolated"])
 @pytest.mark.parametrize(("verdict", "lost"), [(PASSED, 0), (INCONCLUSIVE, None)])
-def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
+def test_no_mode_passes_a_scenario_on_machines_where_async_lost_nothing(
     fault_scenario: str, verdict: Verdict, lost: int | None
 ) -> None:
     test_cases = {
@@ -144,7 +146,7 @@ def test_no_mode_passes_a_failure_on_machines_where_async_lost_nothing(
     assert f"async must lose writes in {fault_scenario}" in test_cases[f"sync-{fault_scenario}-local"].why
 
 
-def test_the_reports_of_a_missed_control_agree_with_its_test_case(tmp_path: Path) -> None:
+def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_case(tmp_path: Path) -> None:
     calm = Scenario(name="a", mode=Mode.ASYNC, backend="sim", time_limit_s=0.5)
     planned = VerifyRun(name="a", test_case="a", scenario=calm, known_bad_for="primary-destroyed")
     maker = attempts.Attempts(Interrupts())
@@ -163,7 +165,7 @@ def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:
 
 
 @pytest.mark.parametrize(("losses", "state"), [((0, 0), "inconclusive"), ((0, 3), "passing")])
-def test_a_nightly_run_tries_a_missed_control_again_and_heeds_it(
+def test_a_nightly_run_retries_a_missed_known_bad_configuration_and_applies_the_result(
     tmp_path: Path, losses: tuple[int, ...], state: str
 ) -> None:
     test_cases = (
@@ -189,7 +191,7 @@ def test_a_nightly_run_tries_a_missed_control_again_and_heeds_it(
     assert states["primary-destroyed.reference.sync.local"] == state
 
 
-def test_a_retry_may_show_that_a_failure_does_not_apply(tmp_path: Path) -> None:
+def test_a_retry_may_show_that_a_scenario_does_not_apply(tmp_path: Path) -> None:
     missed = entry("full", INCONCLUSIVE, backend="local")
     roomy = entry("full", INCONCLUSIVE, skipped="it needed no new space", applies=False)
     first = retries.first_try(missed, tmp_path)

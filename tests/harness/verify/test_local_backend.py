@@ -1,4 +1,4 @@
-"""`acked verify` on real processes: every mode against every failure, and the example scenarios."""
+"""`acked verify` on real processes: every mode in every fault scenario, and the example scenarios."""
 
 import json
 import subprocess
@@ -82,6 +82,6 @@ def test_every_mode_keeps_its_guarantee_and_async_is_shown_to_lose(tmp_path: Pat
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
     fewest, *_, more, most = rows["Copies at the acknowledgement"]
     assert (fewest, more, most) == ("1 of 3 disks", "2 of 3 disks", "3 of 3 disks")
-    assert set(rows["The primary is lost"][1:]) == {"loses nothing"}
+    assert set(rows["The primary is destroyed"][1:]) == {"loses nothing"}
     latencies = rows["Latency at a round trip of 20 ms"]  # only a whole verification measures them
     assert all(text.endswith(" ms") for text in latencies) is LONG

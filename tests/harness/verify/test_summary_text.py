@@ -1,4 +1,4 @@
-"""What a verification says of each mode in its first sentences, and of each test case in its tiles."""
+"""What a verification says of each mode in its first sentences, and of each test case in the matrix."""
 
 import re
 from pathlib import Path
@@ -20,7 +20,7 @@ from tests.support.fakes.batch import batch, entry
 
 PLAN = Plan(modes=(Mode.ASYNC,), fault_scenarios=("none", "primary-restarts", "primary-destroyed"))
 NOTHING_LOST = {"acknowledged": 9, "looked_for": 9, "lost": 0, "permitted": 0, "forbidden": 0}
-UNKNOWN = "loses no acknowledged write in 1 failure; Acked could not judge primary-destroyed"
+UNKNOWN = "loses no acknowledged write in 1 scenario; Acked could not check primary-destroyed"
 
 
 @pytest.fixture(autouse=True)
@@ -42,7 +42,7 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
 @pytest.mark.parametrize(
     ("last", "sentence"),
     [
-        ({}, "loses no acknowledged write in 2 failures"),
+        ({}, "loses no acknowledged write in 2 scenarios"),
         ({"lost": 7, "permitted": 7}, "loses acknowledged writes in primary-destroyed (7 lost, permitted)"),
         (
             {"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7},
@@ -54,7 +54,7 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         ),
         (
             {"verdict": Verdict.FAILED},
-            "loses no acknowledged write in 1 failure; it breaks another guarantee in primary-destroyed",
+            "loses no acknowledged write in 1 scenario; it breaks another guarantee in primary-destroyed",
         ),
         (
             {"verdict": Verdict.FAILED, "lost": 7, "permitted": 7},
@@ -64,7 +64,7 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
             "loses acknowledged writes in primary-destroyed (7 lost, unproved); "
-            "Acked could not judge primary-destroyed",
+            "Acked could not check primary-destroyed",
         ),
         ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
         ({"verdict": Verdict.INCONCLUSIVE, "skipped": "no root"}, UNKNOWN),
@@ -73,56 +73,56 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         (None, UNKNOWN),
     ],
 )
-def test_a_failure_counts_as_harmless_only_if_its_test_case_passed_and_losses_were_looked_for(
+def test_a_scenario_counts_as_harmless_only_if_its_test_case_passed_and_losses_were_looked_for(
     last: dict[str, Any] | None, sentence: str
 ) -> None:
     assert conclude(last).answer.sentences == (f"async {sentence}.",)
 
 
-def test_the_control_test_case_does_not_count_as_a_passed_failure() -> None:
+def test_the_baseline_does_not_count_as_a_passed_scenario() -> None:
     plan = replace(PLAN, fault_scenarios=("none",))
-    assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a failure.",)
-    assert conclude(None, plan).answer.sentences == ("async passed no failure; Acked could not judge none.",)
+    assert conclude({}, plan).answer.sentences == ("async loses no acknowledged write without a fault.",)
+    assert conclude(None, plan).answer.sentences == ("async passed no scenario; Acked could not check none.",)
 
 
 @pytest.mark.parametrize(
     ("plan", "last", "headline"),
     [
-        (Plan(), {}, "in 16 of 16 failures, each of 6 modes kept its guarantee"),
+        (Plan(), {}, "in 16 of 16 scenarios, each of 6 modes kept its guarantee"),
         (
             Plan(modes=(Mode.ASYNC, Mode.SYNC)),
             {"verdict": Verdict.FAILED},
-            "in 16 of 16 failures, each of 2 modes kept its guarantee; 1 run broke its guarantee: sync-latency",
+            "in 16 of 16 scenarios, each of 2 modes kept its guarantee; 1 run broke its guarantee: sync-latency",
         ),
         (
             replace(PLAN, modes=(Mode.ASYNC, Mode.SYNC)),
             None,
-            "in 1 of 2 failures, each of 2 modes kept its guarantee; 1 run was not run: sync-primary-destroyed",
+            "in 1 of 2 scenarios, each of 2 modes kept its guarantee; 1 run was not run: sync-primary-destroyed",
         ),
         (
             PLAN,
             {"lost": 7, "permitted": 7},
-            "in 2 of 2 failures, async kept its guarantee; async had permitted losses",
+            "in 2 of 2 scenarios, async kept its guarantee; async had permitted losses",
         ),
         (
             replace(PLAN, faults=("kill:all",)),
             {},
-            "in 2 of 2 failures, async kept its guarantee; 1 of 1 other run kept its guarantee",
+            "in 2 of 2 scenarios, async kept its guarantee; 1 of 1 other run kept its guarantee",
         ),
-        (replace(PLAN, fault_scenarios=("none",)), {}, "no failure was tried"),
+        (replace(PLAN, fault_scenarios=("none",)), {}, "no fault scenario was run"),
     ],
 )
-def test_the_headline_counts_failures_but_neither_controls_nor_measurements(
+def test_the_headline_counts_scenarios_but_neither_baselines_nor_measurements(
     plan: Plan, last: dict[str, Any] | None, headline: str
 ) -> None:
     assert conclude(last, plan).headline == headline
 
 
-def test_each_kind_of_machines_has_its_own_sentence() -> None:
+def test_each_backend_has_its_own_sentence() -> None:
     plan = replace(PLAN, fault_scenarios=("primary-destroyed",), backends=("sim", "local"))
     assert conclude(None, plan).answer.sentences == (
-        "async on sim machines loses no acknowledged write in 1 failure.",
-        "async on local machines passed no failure; Acked could not judge primary-destroyed.",
+        "async on sim machines loses no acknowledged write in 1 scenario.",
+        "async on local machines passed no scenario; Acked could not check primary-destroyed.",
     )
 
 
@@ -171,7 +171,7 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
         ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
     ],
 )
-def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
+def test_each_outcome_in_the_matrix_has_its_own_symbol_and_color(
     last: dict[str, Any], classes: str, text: str
 ) -> None:
     checks = (CheckResult(checker="durability", verdict=Verdict.PASSED, summary=""),)
@@ -183,7 +183,7 @@ def test_a_tile_says_what_happened_with_its_own_sign_and_colour(
 SWITCHOVER = Injection(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
 
 
-def test_the_rows_are_grouped_and_a_loss_in_planned_work_is_named_apart() -> None:
+def test_the_rows_are_grouped_and_a_loss_during_maintenance_is_listed_separately() -> None:
     plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "injections": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())

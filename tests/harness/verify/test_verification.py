@@ -63,15 +63,15 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
 @pytest.mark.parametrize(
     "fault_scenario", ["primary-restarts", "switchover", "rolling-restart", "replica-rebuilt"]
 )
-def test_a_named_failure_that_needs_no_failover_passes_without_one(fault_scenario: str) -> None:
+def test_a_named_scenario_that_needs_no_failover_passes_without_one(fault_scenario: str) -> None:
     suite = Verification(Plan(modes=(Mode.ASYNC,), fault_scenarios=(fault_scenario,), expect_no_loss=True))
     result = suite.conclude(batch(*(entry(run.name, failovers=0) for run in suite.runs)))
     assert (result.verdict, result.gaps) == (Verdict.PASSED, ())
 
 
-def test_verify_does_not_advise_adding_a_failure_that_was_not_run() -> None:
+def test_verify_does_not_advise_adding_a_scenario_that_was_not_run() -> None:
     result = Verification(Plan(modes=(Mode.ASYNC,))).conclude(batch(entry("async-probe")))
-    assert result.without_failover == {"async": "no test case that loses the primary was judged"}
+    assert result.without_failover == {"async": "no test case that removes the primary was checked"}
 
 
 def test_a_plan_adds_a_promotion_only_for_a_system_with_manual_failover(
@@ -97,11 +97,11 @@ def test_the_example_is_in_the_package() -> None:
 @pytest.mark.parametrize(
     ("other", "verdict", "headline"),
     [
-        ("primary-restarts", Verdict.PASSED, "in 1 of 1 failure, sync kept its guarantee"),
+        ("primary-restarts", Verdict.PASSED, "in 1 of 1 scenario, sync kept its guarantee"),
         ("none", Verdict.INCONCLUSIVE, "no failure applies"),
     ],
 )
-def test_a_failure_that_does_not_apply_is_named_and_not_counted(
+def test_a_scenario_that_does_not_apply_is_named_and_not_counted(
     other: str, verdict: Verdict, headline: str
 ) -> None:
     suite = Verification(Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-paused", other)))

@@ -1,8 +1,9 @@
-"""Measures the controls on real processes, and writes their table into a page, for `make controls`.
+"""Runs the known-bad configurations on real processes, and writes a table of the results, for `make controls`.
 
 python -m tests.support.pages.known_bad PAGE DIRECTORY [quiet] [busy] [SYSTEM...]
 
-Each system has a batch in DIRECTORY for each kind of host. A second call resumes those that have not finished.
+Each system has one batch in DIRECTORY for a quiet host and one for a busy host. A second call resumes the
+unfinished batches.
 """
 
 import contextlib
@@ -20,16 +21,16 @@ from tests.support.campaigns.known_bad_configurations import BY_SYSTEM
 from tests.support.pages.marked_parts import replace_part
 
 SYSTEMS = {"reference": (5, 3), "redis": (2, 1), "postgresql": (2, 1), "mariadb": (2, 1), "galera": (2, 1)}
-"""The runs of each control on each of the `HOSTS`."""
+"""The number of runs of each known-bad configuration on each of the `HOSTS`."""
 
 HOSTS = {"quiet": 0, "busy": 4}
-"""The busy loops beside the runs."""
+"""The number of busy loops that compete with the runs for the CPU."""
 
 _BUSY_LOOP = ("setpriv", "--pdeathsig", "KILL", "sh", "-c", "while :; do :; done")
 
 
 def measure(directory: Path, chosen: Sequence[str]) -> None:
-    """Run the unfinished batches of the chosen hosts and systems. To choose none means all."""
+    """Run the unfinished batches of the chosen hosts and systems. By default, all are chosen."""
     if unknown := set(chosen) - {*HOSTS, *SYSTEMS}:
         sys.exit(f"{min(unknown)} is none of {', '.join((*HOSTS, *SYSTEMS))}")
     for host in [each for each in HOSTS if each in chosen] or HOSTS:
@@ -48,7 +49,7 @@ def measure(directory: Path, chosen: Sequence[str]) -> None:
 
 
 def write(page: Path, directory: Path) -> None:
-    """Put a row for each control into the page, with the figures of the finished batches in the directory."""
+    """Write a row for each known-bad configuration into the page, from the finished batches in the directory."""
     rows = sorted(_rows(directory), key=lambda row: row[0])
     lines = ("| failure | control | quiet | busy |", "| --- " * 4 + "|", *(line for _, line in rows), "")
     page.write_text(replace_part(page.read_text("utf-8"), "make controls", "\n".join(lines)), "utf-8")
@@ -66,7 +67,7 @@ def _rows(directory: Path) -> Iterator[tuple[int, str]]:
 
 
 def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
-    """Return the test cases of a batch by failure and control, or none unless the batch has run to its end."""
+    """Return a batch's test cases by fault scenario and configuration, or nothing if the batch is unfinished."""
     if not (batch / BATCH_FILE).is_file():
         return {}
     result = msgspec.json.decode((batch / BATCH_FILE).read_bytes(), type=ControlsResult)

@@ -1,4 +1,4 @@
-"""Writes the result of a calibration into docs/explanation/track-record.md, for `make track-record`.
+"""Writes the results of reproducing known issues into docs/explanation/track-record.md, for `make track-record`.
 
 python -m tests.support.campaigns.track_record --json | python -m tests.support.pages.track_record PAGE
 """
@@ -23,17 +23,17 @@ _DIRECTORY = Path(__file__).parents[3] / "docs/explanation"
 
 
 def write(page: Path, printed: bytes) -> None:
-    """Put the table into the page. Exits with a message if the calibration did not print a complete result."""
+    """Write the table into the page. Exits with a message if `printed` is not a complete result."""
     try:
         result = msgspec.json.decode(printed, type=TrackRecord)
     except msgspec.DecodeError:
-        sys.exit(f"the calibration gave no result, so {page} is left as it was")
+        sys.exit(f"the campaign gave no result, so {page} is left as it was")
     if (
         result.interrupted
         or result.gaps
         or any(test_case.state is TestCaseState.NOT_RUN for test_case in result.test_cases)
     ):
-        sys.exit(f"the calibration did not finish, so {page} is left as it was")
+        sys.exit(f"the campaign did not finish, so {page} is left as it was")
     table = "\n".join(_lines(result)) + "\n"
     page.write_text(replace_part(page.read_text("utf-8"), "make track-record", table), "utf-8")
 

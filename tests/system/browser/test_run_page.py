@@ -61,7 +61,7 @@ def test_the_keyboard_expands_the_findings_and_the_page_stays_accessible(
     audit(page)
 
 
-def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_tick(
+def test_a_check_links_to_its_meaning_and_one_that_did_not_apply_has_no_pass_mark(
     visit: Visit, failed: Path
 ) -> None:
     page = visit(failed)
@@ -93,7 +93,7 @@ def test_the_printed_run_page_is_complete_without_javascript(visit: Visit, faile
     pdf = visit(failed, java_script_enabled=False, color_scheme="dark").pdf(format="A4")
     text = " ".join(subprocess.check_output(["pdftotext", "-raw", "-", "-"], input=pdf).decode().split())
     for part in (
-        "semi_sync forbids it", "Timeline", "the fault that matters", "the lost write",
+        "semi_sync forbids it", "Timeline", "the fault that caused the violation", "the lost write",
         "the last row before the loss became certain", "neither a pass nor a failure", "acked run",
     ):  # fmt: skip
         assert part in text

@@ -92,7 +92,7 @@ def drag(page, *shares):
 @pytest.mark.parametrize("script", [True, False])
 def test_the_timeline_shows_roles_faults_and_lag_with_and_without_javascript(report, visit, live, script):
     page = live(report) if script else visit(report, java_script_enabled=False)
-    lanes = ("primary · epoch.*down \\(kill\\)", "replica.*deleted \\d+ entries", "cut off.*primary")
+    lanes = ("primary · epoch.*down \\(kill\\)", "replica.*deleted \\d+ entries", "isolated.*primary")
     expect(page.locator(".tl-node")).to_have_text([re.compile(each, re.DOTALL) for each in lanes])
     expect(page.locator(".tl-fault")).to_contain_text(["partition n3", "kill n1"])
     lost = json.loads(report.with_name("results.json").read_text())["lost"]
@@ -111,7 +111,7 @@ def test_the_mouse_zooms_pans_and_hovers(report, live):
     start, span = period(page)
     page.mouse.move(*spot(page, 0.4))
     expect(page.locator(".tl-tip")).to_contain_text(
-        re.compile("and lost.*median.*cut off.*lag.*partition n3")
+        re.compile("and lost.*median.*isolated.*lag.*partition n3")
     )
     drag(page, 0.25, 0.75)
     assert period(page) == near(start + span / 4, span / 2)
@@ -163,7 +163,7 @@ def test_fingers_pinch_pan_and_tap(report, live):
         assert period(page) == near(start + share * span, span / 2)
 
 
-def test_a_explanation_step_zooms_the_timeline_and_the_view_can_be_filtered_and_printed(report, live):
+def test_an_explanation_step_zooms_the_timeline_and_the_view_can_be_filtered_and_printed(report, live):
     page = live(report, color_scheme="dark")
     _, whole = period(page)
     link = page.locator(".decisive [data-at-ns]").first

@@ -85,7 +85,9 @@ def test_test_cases_are_filtered_by_verdict_and_text(directory, visit, audit):
     assert page.pdf().startswith(b"%PDF")
 
 
-def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_tick(result, visit, tmp_path):
+def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_pass_mark(
+    result, visit, tmp_path
+):
     first = FirstTry(verdict=Verdict.ERROR, why=HOSTILE, directory=HOSTILE)
     test_case = replace(result.test_cases[-1], name=HOSTILE, headline=HOSTILE)
     run = replace(test_case.example, **dict.fromkeys(("name", "headline", "variant", "system"), HOSTILE))
@@ -112,7 +114,7 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_tick
 def test_junit_and_markdown_report_the_finding(directory, result):
     assert (
         result.headline
-        == "0 of 2 runs kept their guarantee; 1 run broke its guarantee: lossy; 1 run could not be judged: doubtful; "
+        == "0 of 2 runs kept their guarantee; 1 run broke its guarantee: lossy; 1 run was inconclusive: doubtful; "
         "only simulated machines ran (`acked doctor` says what real processes need)"
     )
     lossy = result.test_cases[0].example

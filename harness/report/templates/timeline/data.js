@@ -1,8 +1,8 @@
-// Unpacks the page's data, and sums it up for a period. harness/report/timeline/operations.py has the format.
+// Unpacks the timeline's data and aggregates it for a period. harness/report/timeline/operations.py defines the format.
 
 const LAYERS = ["ok", "lost", "info", "fail"];
 const [KEPT, LOST] = [0, 1];
-const LEVELS = 240; // steps of latency in a decade, for quantiles
+const LEVELS = 240; // latency steps per power of ten, used to compute quantiles
 
 async function inflate(base64) {
   const text = atob(base64), bytes = new Uint8Array(text.length);

@@ -1,6 +1,6 @@
-// Connects the mouse, the fingers, the keyboard and the page's links to the view, and starts the timeline.
+// Handles mouse, touch and keyboard input and links to the timeline, and starts the timeline.
 
-const SLACK = 5; // a pointer that moves fewer pixels has clicked
+const SLACK = 5; // a pointer movement of fewer pixels is a click, not a drag
 
 function shareOf(box, clientX) {
   const { left, width } = box.getBoundingClientRect();

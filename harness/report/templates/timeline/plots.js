@@ -1,6 +1,6 @@
 // Draws throughput, latency and lag with uPlot. Labels stay HTML, so that they are sharp in print.
 
-const BUCKET = 2; // the pixels of one bucket in the cloud of latencies
+const BUCKET = 2; // the size in pixels of one bucket of the latency density plot
 const MOST_MARKERS = 5000;
 
 class Plots {
@@ -38,7 +38,7 @@ class Plots {
     return this.colours[name] ??= getComputedStyle(this.root).getPropertyValue(`--${name}`).trim();
   }
 
-  // Takes the colours of the current theme, and repeats the patterns of timeline.css.
+  // Reads the colors of the current theme, and recreates the fill patterns of timeline.css.
   readColours() {
     this.colours = {};
     const pattern = (ground, ink, width, path) => {
@@ -66,7 +66,7 @@ class Plots {
       below = below.map((sum, bar) => sum + (layer[bar] && Math.max(least, layer[bar] * unit)));
       return [0, ...below.map((sum, bar) => layer[bar] ? sum : 0), 0];
     });
-    // uPlot takes the width of a bar from its neighbours, so even a single bar gets two.
+    // uPlot derives a bar's width from its neighbors, so add an empty bar on each side.
     const padded = [middles[0] - step, ...middles, middles.at(-1) + step];
     this.update(this.rates, [padded, ...stacked.reverse()], 0, full);
     const lines = ["high", "median"].map((name) => view.hidden.has(name) ? middles.map(() => null) : summary[name]);
@@ -95,7 +95,7 @@ class Plots {
     });
   }
 
-  // Draws each operation as a marker, or all of them as a cloud that is darker where more of them lie.
+  // Draws each operation as a marker or, if there are too many, draws a density plot.
   points({ ctx, bbox, width, height }) {
     const { data, view } = this, across = width / (view.until - view.from);
     const [counted, singles] = [data.counted, data.singles].map(({ at }) => [bisect(at, view.from), bisect(at, view.until)]);
@@ -146,7 +146,7 @@ class Plots {
   }
 }
 
-// A dot, a cross, a triangle and a square, so that the outcomes differ without colour.
+// A dot, a cross, a triangle and a square, so that the outcomes differ without color.
 const MARKERS = [
   (pen, x, y, r) => { pen.arc(x, y, r, 0, 2 * Math.PI); pen.fill(); },
   (pen, x, y, r) => { pen.moveTo(x - r, y - r); pen.lineTo(x + r, y + r); pen.moveTo(x + r, y - r); pen.lineTo(x - r, y + r); pen.stroke(); },

@@ -1,4 +1,4 @@
-// Describes the time or the operation under the cursor.
+// Builds the tooltip for the time or the operation under the cursor.
 
 const MOST_MOMENTS = 4;
 

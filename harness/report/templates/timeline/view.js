@@ -1,8 +1,8 @@
-// The visible period, the filters and the cursor, and everything that is drawn from them.
+// Keeps the timeline's state (visible period, filters and cursor), and redraws the timeline from it.
 
-const MOST_SHADES = 24; // with more faults in view, their shades and the marks of events would hide everything
-const PIN = 19; // the pixels that a pin of the explanation needs
-const REACH = 14; // how many pixels from a point the pointer still picks it
+const MOST_SHADES = 24; // with more faults in view, fault shading and event markers are hidden to reduce clutter
+const PIN = 19; // the width in pixels of the marker for one explanation step
+const REACH = 14; // the greatest distance in pixels at which the pointer selects a point
 
 class View {
   constructor(root, data) {
@@ -102,7 +102,7 @@ class View {
     this.drawCursor();
   }
 
-  // Returns the stretches in view. Of those that look alike and end in the same pixels, only the first is kept.
+  // Returns the spans in view. Of spans with the same style that end in the same pixels, only the first is kept.
   visible(stretches, pixels) {
     const seen = new Set();
     return stretches.filter(({ from, until, look }) => {

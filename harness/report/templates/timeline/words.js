@@ -1,4 +1,4 @@
-// Formats and reads times and numbers.
+// Formats and parses times and numbers.
 
 const number = new Intl.NumberFormat("en", { maximumFractionDigits: 2 }).format;
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
@@ -10,7 +10,7 @@ class Clocks {
     this.local = false;
   }
 
-  // The run time, with enough digits to tell times apart that differ by `step`.
+  // Formats a run time with enough digits to distinguish times that are `step` apart.
   run(at, step = 1e6) {
     return `${(at / 1e9).toFixed(decimals(step))} s`;
   }

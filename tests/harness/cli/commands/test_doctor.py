@@ -68,7 +68,7 @@ def test_the_exit_code_of_the_doctor_agrees_with_its_json_and_its_text(
     lines = capsys.readouterr().out.splitlines()
     assert f"{'ok' if ok else 'missing':<8} machines       said by the kernel" in lines
     assert lines[-1].startswith(
-        "acked verify can run here" if ok else "acked verify can't run here: machines missing"
+        "acked verify can run here" if ok else "acked verify cannot run here: machines missing"
     )
 
 

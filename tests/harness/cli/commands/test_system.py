@@ -52,7 +52,7 @@ def test_a_server_that_fails_to_start_ends_the_check_with_its_reason(directory: 
     assert "exited with status 1: no licence file" in json.loads(done.stdout)["steps"][0]["detail"]
 
 
-TIME_OUT_FAILS = """try:
+TIMEOUT_FAILS = """try:
             answer = json.loads(await asyncio.wait_for(reader.read(), 1))
         except TimeoutError:
             raise api.OperationFailed("timeout")"""
@@ -67,7 +67,7 @@ TIME_OUT_FAILS = """try:
         ),
         (
             {
-                "answer = json.loads(await reader.read())": TIME_OUT_FAILS,
+                "answer = json.loads(await reader.read())": TIMEOUT_FAILS,
                 'applied=answer["offset"]': "applied=1",
                 "def promote": "def other",
             },

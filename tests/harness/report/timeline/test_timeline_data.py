@@ -63,7 +63,7 @@ def history_of(count, first_ns=0):
     )
 
 
-def test_reports_give_roles_epochs_lag_and_deletions():
+def test_node_events_give_roles_epochs_lag_and_deletions():
     reported = [
         *(started(node, 0) for node in NODES), elected("n1", 0, 1), stored("n1", 1, 1), stored("n1", 2, 2),
         elected("n2", 4, 2), started("n1", 6),
@@ -102,10 +102,10 @@ def test_samples_and_injections_give_the_lane_of_a_database():
 @pytest.mark.parametrize(
     "shape,expected",
     [
-        (Shape.ISOLATED, {"n1": "cut off"}),
-        (Shape.ONE_WAY, {"n1": "cut off one way"}),
-        (Shape.CLIENTS_CUT_OFF, {"n1": "cut off from clients"}),
-        (Shape.BRIDGE, {"n2": "cut off from n3", "n3": "cut off from n2"}),
+        (Shape.ISOLATED, {"n1": "isolated"}),
+        (Shape.ONE_WAY, {"n1": "isolated one way"}),
+        (Shape.CLIENTS_CUT_OFF, {"n1": "isolated from clients"}),
+        (Shape.BRIDGE, {"n2": "isolated from n3", "n3": "isolated from n2"}),
     ],
 )
 def test_the_cut_links_decide_which_lanes_show_a_partition(shape, expected):
@@ -118,7 +118,7 @@ def test_a_fault_without_evidence_has_a_band_and_changes_no_lane():
     assert lanes.of_faults([injection(shown=False)], 10 * S)[0].periods[0].label == "kill n1 (no evidence)"
 
 
-def test_a_repeated_report_is_marked_once_and_a_long_one_is_shortened():
+def test_a_repeated_node_event_is_marked_once_and_a_long_one_is_shortened():
     reported = [
         *(Waiting(node="n1", at_ns=at, epoch=1, reason="x" * 999) for at in range(5)),
         elected("n1", 1, 2),
@@ -131,7 +131,7 @@ def test_a_long_run_keeps_the_peak_of_the_lag():
     samples = [
         StatusSample(at_ns=n, node="n1", role=Role.REPLICA, lag_s=float(n == 777)) for n in range(10_000)
     ]
-    (line,) = lanes.of(samples, {"n1": lanes.Track(kind="node", name="n1")}, 0, S).lines
+    (line,) = lanes.lag_lines(samples, {"n1": lanes.Track(kind="node", name="n1")}, 0, S).lines
     assert len(line) <= lanes.MOST_TIMES
     assert max(line) == S
 
@@ -162,7 +162,7 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
     slowed = (replace(op, return_ns=op.return_ns + 5 * MS * (op.id == 3000)) for op in history_of(4000))
     history = History.of(slowed)
     plotted = operations.Plotted.of(history, NO_ROWS)
-    rows, texts = operations.singles(
+    rows, texts = operations.select_detailed(
         history, plotted, named=np.array([500]), findings_ns=[10 * S], faults_ns=[20 * S]
     )
     assert len(rows) == 50
@@ -172,7 +172,9 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
 
 def test_counts_get_coarser_until_they_fit_and_lose_no_operation(monkeypatch):
     monkeypatch.setattr(operations, "MOST_COUNTS", 200)
-    _, slice_ns, packed = operations.counted(operations.Plotted.of(history_of(4000), NO_ROWS), np.arange(10))
+    _, slice_ns, packed = operations.count_operations(
+        operations.Plotted.of(history_of(4000), NO_ROWS), np.arange(10)
+    )
     planes = np.frombuffer(zlib.decompress(packed), np.uint8).reshape(4, 4, -1)
     assert (slice_ns, (256 ** np.arange(4) @ planes[3]).sum()) == (S, 3990)
 
@@ -210,7 +212,7 @@ def test_the_origin_is_exact_although_a_reading_was_interrupted():
     assert Origin.now(Interrupted()) == Origin(utc="2030-01-01T00:00:00.000Z", monotonic_ns=8 * S)
 
 
-def test_reports_give_a_lag_for_entries_that_are_stored_but_not_applied():
+def test_node_events_give_a_lag_for_entries_that_are_stored_but_not_applied():
     reported = [
         started("n1", 0), started("n2", 0), elected("n1", 0, 1), Applied(node="n2", at_ns=0, offset=0),
         stored("n1", 1, 1), stored("n2", 1, 1), stored("n1", 2, 2), stored("n2", 2, 2),

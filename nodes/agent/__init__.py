@@ -1,7 +1,9 @@
-"""The agent: the code that operates a machine for the harness.
+"""The agent, which runs processes and injects faults on a machine on behalf of the harness.
 
-`service` operates one machine. The harness calls it in-process for local machines. The other modules run that
-service on a remote host, where the agent outlives its SSH connection and heals the host if the harness is gone.
+The module `service` operates one machine. For local machines, the harness calls it in-process. The other modules
+run the same service on a remote host. There the agent keeps running if its SSH connection breaks, and it undoes
+all faults if the harness does not reconnect.
 
-Any host with Python 3.11 can run the agent: it imports only the standard library and code that is sent with it.
+The agent needs only Python 3.11. It may import only the standard library and the modules that are uploaded with
+it (see `nodes.backends.ssh.channel`).
 """

@@ -1,7 +1,7 @@
-"""Connects an SSH channel to the agent's socket, and starts the agent if none runs.
+"""Connects an SSH channel to the agent's socket, and starts the agent if it is not running.
 
-sshd starts this process for each connection. The process first tells the agent where the connection comes from.
-Then it relays between its standard input and output and the socket.
+sshd starts this process for each connection. The process first sends the agent the address that the connection
+comes from. Then it copies data between its standard input and output and the socket.
 """
 
 import fcntl
@@ -91,7 +91,7 @@ def _relay(agent: socket.socket) -> bool:
 
 
 def _await_end(lock: int) -> None:
-    """Wait until the host is healed or the harness disconnects. The harness waits for this process to exit."""
+    """Wait until the host is cleaned up or the harness disconnects. The harness waits for this process to exit."""
     end = time.monotonic() + _END_S
     while time.monotonic() < end:
         try:

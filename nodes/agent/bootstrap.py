@@ -1,12 +1,12 @@
-"""The first code that runs on a remote host: receives the agent's code, and then executes `attach`.
+"""The first code that runs on a remote host. It receives the agent's code and then executes `attach`.
 
-This source is passed to `python3 -c`, so it must be short. Python 3.6 must be able to parse it, to report its own
-version as too old. Input is read unbuffered, because the rest is for the agent. Each line of output starts with
-MARK, because a login shell may print too.
+This source is passed to `python3 -c`, so it must be short. It must be valid Python 3.6, so that it can report an
+old interpreter. Input is read unbuffered, because the remaining input belongs to the agent. Each line of output
+starts with MARK, to distinguish it from the output of a login shell.
 
-The arguments are the directory (empty: the default), the name of the code, and SSH_CONNECTION. The script sends
-`{"cached": bool}`, reads a line with a size and a zip file of that size (0 if cached), and sends `{"ready":
-true}`. It may send `{"error": reason}` in place of either message.
+The arguments are the directory (empty for the default), the name of the code package, and SSH_CONNECTION. The
+script sends `{"cached": bool}`, reads a line with a size (0 if cached) and a zip file of that size, and sends
+`{"ready": true}`. It may send `{"error": reason}` in place of either message.
 """
 
 import io
@@ -39,7 +39,7 @@ def receive() -> bytes:
 
 
 def read(limit: int) -> bytes:
-    """Read up to `limit` bytes; raises EOFError if the harness is gone."""
+    """Read up to `limit` bytes; raises EOFError if the harness has disconnected."""
     data = os.read(0, limit)
     if not data:
         raise EOFError
@@ -51,7 +51,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
     python = "{}.{}".format(*sys.version_info[:2])
     if sys.version_info < (3, 11):  # noqa: UP036 - this runs on any Python
         send(
-            error=f"Python 3.11 or newer is needed, and {sys.executable} is {python}: name another by `python`"
+            error=f"Python 3.11 or newer is needed, and {sys.executable} is {python}: set the field `python`"
         )
         return
     usual = Path("/var/lib/acked") if os.geteuid() == 0 else Path.home() / ".acked"
@@ -61,13 +61,13 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
     try:
         unsafe = changeable(directory)
         if unsafe:
-            send(error=f"others can change {unsafe}: name a `directory` that only you can change")
+            send(error=f"other users can change {unsafe}: choose a `directory` that only you can change")
             return
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not (directory / OWNER_MARKER).exists():
             if any(directory.iterdir()):
                 send(
-                    error=f"{directory} has something in it that Acked did not make: name another `directory`"
+                    error=f"{directory} contains files that Acked did not create: choose another `directory`"
                 )
                 return
             (directory / OWNER_MARKER).touch()
@@ -87,14 +87,14 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
         return
     except OSError as error:
         undo(directory, fresh)  # before the message, because the harness then disconnects
-        send(error=f"{error.filename or directory} can't be written: {error.strerror}")
+        send(error=f"{error.filename or directory} cannot be written: {error.strerror}")
         return
     try:
         send(ready=True)
     except BrokenPipeError:  # no agent will start that could remove the code
         undo(directory, home if data else fresh)
         return
-    options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # the agent starts as this script did
+    options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # reuse this interpreter's options
     arguments = [*options, str(home), "attach", str(directory), ssh_connection]
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - no shell is wanted
 

@@ -1,9 +1,9 @@
-"""Removes everything that Acked left on a host. This module inspects the host, so it needs no living agent.
+"""Undoes all faults on a remote host and removes everything that Acked created there.
 
-The control group (version 2) of the agent and of all processes that it starts.
+Cleanup inspects the host itself, so it also works after the agent has crashed.
 
-The firewall recognizes their sockets by this group, whichever ports they use. Clean-up kills the group as a
-whole.
+This module also manages the control group (cgroup v2) of the agent and of all processes that the agent starts.
+Cleanup kills that group as a whole, and the firewall uses the group to recognize the sockets of those processes.
 """
 
 import errno
@@ -31,7 +31,7 @@ def heal(directory: Path) -> None:
     """Clean the host. If that succeeds, also remove the agent's directory."""
     if clean(directory):
         return
-    # The code goes first: `attach` then sees that it can't start another agent here.
+    # Remove the code first, so that `attach` does not start another agent in this directory.
     for path in filter(Path.is_dir, directory.iterdir()):
         shutil.rmtree(path, ignore_errors=True)
     while not any(map(Path.is_dir, directory.iterdir())):
@@ -43,11 +43,14 @@ def heal(directory: Path) -> None:
         except OSError as error:
             if error.errno != errno.ENOTEMPTY:
                 break
-    (directory / OWNER_MARKER).touch()  # another harness has arrived, or the parent directory is not writable
+    (directory / OWNER_MARKER).touch()  # another harness has connected, or the parent is not writable
 
 
 def clean(directory: Path) -> tuple[str, ...]:
-    """Heal all faults and remove all but the agent's directory and code. Return a line for each thing that stays."""
+    """Undo all faults, and remove everything except the agent's directory and code.
+
+    Return one message for each thing that could not be removed.
+    """
     deadline = time.monotonic() + _SETTLE_S
     while (problems := tuple(_clean_once(directory))) and time.monotonic() < deadline:
         time.sleep(0.05)
@@ -57,7 +60,7 @@ def clean(directory: Path) -> tuple[str, ...]:
 
 
 def log(text: str) -> None:
-    """Write to the agent's log if possible. A full disk must not keep the host from healing."""
+    """Write to the agent's log, ignoring errors so that a full disk does not prevent cleanup."""
     with suppress(OSError):
         os.write(sys.stderr.fileno(), f"{text}\n".encode())
 
@@ -80,7 +83,7 @@ def _clean_once(directory: Path) -> Iterator[str]:
         try:
             yield from step() or ()
         except FileNotFoundError:
-            pass  # already removed, or a program that is not installed and so changed nothing
+            pass  # already removed, or the program is not installed and so cannot have changed anything
         except (AckedError, OSError, RuntimeError) as error:
             yield str(error)
 
@@ -95,18 +98,21 @@ def _remove_files(directory: Path) -> None:
 def _check_kernel() -> Iterator[str]:
     if firewall.exists():
         yield f"the firewall still has the table {firewall.TABLE}"
-    yield from (f"{device} is still there" for device in mapped_disk.leftovers())
+    yield from (f"{device} still exists" for device in mapped_disk.leftovers())
     yield from (f"{device} still redirects packets" for device in netem.leftovers())
 
 
 def _check_images(directory: Path) -> Iterator[str]:
-    """Find loop devices with a file below `directory`. Another container may have the same path on another device."""
+    """Report loop devices that are backed by a file below `directory`.
+
+    Device numbers are compared too, because another container may have a file with the same path.
+    """
     home = directory.stat().st_dev
     listed = call("losetup", "--list", "--json", "--output", "NAME,BACK-MAJ:MIN,BACK-FILE")
     for device in json.loads(listed or "{}").get("loopdevices", ()):
         own = (device["back-maj:min"] or "").strip() == f"{os.major(home)}:{os.minor(home)}"
         if own and (device["back-file"] or "").startswith(f"{directory}/"):
-            yield f"{device['name']} still has {device['back-file']}"
+            yield f"{device['name']} is still attached to {device['back-file']}"
 
 
 def _check_directory(directory: Path) -> Iterator[str]:
@@ -119,9 +125,9 @@ def _check_directory(directory: Path) -> Iterator[str]:
     for process in filter(lambda path: path.name.isdecimal(), Path("/proc").iterdir()):
         with suppress(OSError):  # the process has exited
             if any((process / link).readlink().is_relative_to(machine) for link in ("cwd", "exe")):
-                yield f"process {process.name} ({(process / 'comm').read_text().strip()}) still runs"
+                yield f"process {process.name} ({(process / 'comm').read_text().strip()}) is still running"
     if machine.exists():
-        yield f"{machine} is still there"
+        yield f"{machine} still exists"
 
 
 _NFT_ROOT = Path("/sys/fs/cgroup")
@@ -130,20 +136,20 @@ _END_S = 10.0
 
 
 def join(directory: Path) -> str | None:
-    """Move this process into the group of the agent's directory. Return the group's name for nft, or None."""
+    """Move this process into the agent's control group. Return the group's name for nft, or None on failure."""
     group = _group(directory)
     if group is None:
         return None
     try:
         group.mkdir(exist_ok=True)
         (group / "cgroup.procs").write_text(str(os.getpid()))
-    except OSError:  # most containers mount them read-only
+    except OSError:  # most containers mount the cgroup file system read-only
         return None
     return str(group.relative_to(_NFT_ROOT))
 
 
 def remove(directory: Path) -> None:
-    """Kill all processes in the group of the agent's directory, and remove the group; raises OSError."""
+    """Kill all processes in the agent's control group, and remove the group; raises OSError."""
     group = _group(directory)
     if group is None or not group.exists():
         return
@@ -161,7 +167,7 @@ def remove(directory: Path) -> None:
 
 
 def _group(directory: Path) -> Path | None:
-    """Return the group's path. The name comes from the directory's inode, because agents may share a kernel."""
+    """Return the control group's path. It includes the directory's inode, because agents may share a kernel."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):

@@ -1,16 +1,17 @@
-"""Acked's nftables table on a remote host. Deleting the table undoes all of its effects.
+"""Manages Acked's nftables table on a remote host. Deleting the table undoes all of its effects.
 
-The first rules accept the harness's SSH connections, so no partition or power cut affects them. A link is cut
-where its packets arrive, except that a link to the clients is cut where they leave. Separate rules drop probes,
-which are not evidence.
+The first rules accept the harness's SSH connections, so that no partition or power cut affects them. A partition
+drops packets on the receiving host, except that packets to the clients are dropped on the sending host. Probes are
+dropped by separate rules, so that they do not count as evidence that a partition affected real traffic.
 
-To strangers (hosts that are neither nodes nor clients), the ports of the run's processes look closed. The kernel
-recognizes these processes by their control group, so other services of the host stay reachable.
+The table also separates the run from other users of the network:
 
-In turn, the cluster reaches only these processes on the system's ports. The kernel decides that for each packet,
-so a server that takes such a port between a kill and the restart receives nothing.
+- Outside hosts, which are neither nodes nor clients, cannot connect to the run's processes. The kernel recognizes
+  these processes by their control group, so the host's other services stay reachable.
+- On the ports of the system under test, nodes and clients can connect only to the run's processes. An unrelated
+  server that binds such a port while a node is down therefore receives nothing.
 
-The rules apply only while the agent renews a lease. If the agent is gone, the kernel lets all packets pass.
+The rules apply only while the agent renews a lease. If the agent crashes, the kernel soon accepts all packets.
 """
 
 import asyncio
@@ -33,12 +34,12 @@ _FAMILIES = {4: ("ipv4_addr", "ip"), 6: ("ipv6_addr", "ip6")}
 _CLOSING = frozenset({0x04, 0x09, 0x0B})
 """The TCP states FIN_WAIT1, LAST_ACK and CLOSING, in which the kernel still sends for a closed socket."""
 _DEEPEST = 8
-"""nft matches a control group only at its depth, which a container can't know. So each depth gets a rule."""
+"""nft matches a control group only at a given depth, which is unknown in a container. Each depth gets a rule."""
 _ORPHAN_TIMEOUT = "15m"
-"""Longer than the kernel retransmits for a dead process."""
+"""This is longer than the kernel keeps retransmitting on behalf of a process that has exited."""
 
 LEASE_S = 60
-"""How long the rules apply without a renewal. By then the harness has given up on a silent host."""
+"""How long the rules apply without a renewal. The harness gives up on an unresponsive host sooner than this."""
 _LEASE = f"{{ ipv4 timeout {LEASE_S}s, ipv6 timeout {LEASE_S}s }}"
 
 
@@ -50,7 +51,10 @@ class ManagementPath(NamedTuple):
 
 
 class Firewall:
-    """The table of one host, and the `Cable` of its machine. `why_down` is empty while the table exists."""
+    """The nftables table of one host. It also implements the `Cable` of the host's machine.
+
+    `why_down` explains why the table does not exist, and is empty while it does.
+    """
 
     def __init__(self) -> None:
         self.management: set[ManagementPath] = set()
@@ -61,7 +65,7 @@ class Firewall:
     async def up(self, probe_port: int, everyone: Collection[str]) -> None:
         """Create the table, or set `why_down`. `everyone` has all addresses of the cluster and its clients."""
         if os.geteuid() != 0:
-            self.why_down = "an ordinary user can't change the firewall: log in as root, or allow sudo"
+            self.why_down = "an ordinary user cannot change the firewall: log in as root, or allow sudo"
             return
         try:
             await self.down()
@@ -80,20 +84,20 @@ class Firewall:
         await self._change([f"flush set inet {TABLE} lease", f"add element inet {TABLE} lease {_LEASE}"])
 
     async def spare(self, path: ManagementPath) -> None:
-        """Never drop packets on this path."""
+        """Exempt an SSH connection of the harness from all rules that drop packets."""
         if path not in self.management:
             self.management.add(path)
             await self._change([_spare(path)])
 
-    async def reject_strangers(self, group: str | None, ports: Collection[int]) -> str:
-        """Keep strangers from a control group's sockets, and the cluster from all other sockets on `ports`.
+    async def reject_outsiders(self, group: str | None, ports: Collection[int]) -> str:
+        """Reject outside hosts' connections to a control group, and the cluster's to other sockets on `ports`.
 
-        Return why that failed, or an empty string.
+        Return the reason if the rules could not be added, and otherwise an empty string.
         """
         if self.why_down or group is None:
-            return self.why_down or "its control groups (cgroup v2) can't be changed"
+            return self.why_down or "its control groups (cgroup v2) cannot be changed"
         own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
-        added = [f"strangers {match} reject with tcp reset" for match in own]
+        added = [f"outsiders {match} reject with tcp reset" for match in own]
         added += [f"only_own {match} return" for match in own]
         # This matches every socket that has a control group. One that is half open or in TIME_WAIT has none.
         added.append("only_own socket wildcard <= 1 reject with tcp reset")
@@ -106,7 +110,7 @@ class Firewall:
         return ""
 
     async def cut(self, incoming: Collection[str], outgoing: Collection[str]) -> None:
-        """Drop the packets from and to exactly these addresses. An address that stays cut keeps its count."""
+        """Drop the packets from and to exactly these addresses. Addresses that stay blocked keep their counts."""
         if self.why_down:
             raise NodeError(self.why_down)
         wanted = {"from": set(incoming), "to": set(outgoing)}
@@ -143,7 +147,7 @@ class Firewall:
         await self._change(commands)
 
     async def remove(self) -> None:
-        """Silence the connections that the power cut ended but that the host's kernel still serves."""
+        """Drop the packets of connections that the power cut ended but that the host's kernel still has open."""
         await self._change(orphans(_tcp_tables()))
 
     async def _change(self, commands: Iterable[str]) -> None:
@@ -153,7 +157,7 @@ class Firewall:
 
 
 def exists() -> bool:
-    """Return whether the table exists. A kernel that can't list tables has none. Blocks."""
+    """Return whether the table exists, or False if the kernel cannot list tables. Blocks."""
     try:
         return f"inet {TABLE}\n" in call("nft", "list", "tables")
     except (FileNotFoundError, RuntimeError):
@@ -179,13 +183,13 @@ def rules(probe_port: int, everyone: Collection[str]) -> str:
             f"set orphans{version} {{ type {kind} . inet_service . {kind} . inet_service; flags timeout; }}",
             f"set everyone{version} {{ type {kind}; {_listing(everyone, version)} }}",
         ]
-    lines += ["chain silent_in { }", "chain silent_out { }", "chain strangers { }", "chain only_own { }"]
+    lines += ["chain silent_in { }", "chain silent_out { }", "chain outsiders { }", "chain only_own { }"]
     lines += _chain("input", probe_port)
     return "\n".join([*lines, *_chain("output", probe_port), "}"]) + "\n"
 
 
 def orphans(tables: Iterable[tuple[int, str]]) -> list[str]:
-    """Return the commands that silence orphaned connections, given the text of /proc/net/tcp and tcp6."""
+    """Return the commands that block orphaned connections, given the text of /proc/net/tcp and tcp6."""
     script = []
     for version, text in tables:
         for line in text.splitlines()[1:]:
@@ -219,11 +223,11 @@ def _chain(hook: str, probe_port: int) -> Iterator[str]:
         yield f"{protocol} {far} @{cut}{version} drop"
     for version, (_, protocol) in _FAMILIES.items():
         if arriving:
-            # A machine that has rebooted would not know the connection either.
+            # A machine that had really rebooted would also reset the connection.
             ends = f"{protocol} daddr . tcp dport . {protocol} saddr . tcp sport"
             yield f"{ends} @orphans{version} reject with tcp reset"
             begins = "tcp flags & (syn | ack) == syn"
-            yield f'iif != "lo" {protocol} saddr != @everyone{version} {begins} jump strangers'
+            yield f'iif != "lo" {protocol} saddr != @everyone{version} {begins} jump outsiders'
     yield "}"
 
 

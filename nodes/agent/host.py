@@ -1,15 +1,12 @@
-"""The service of a remote host: creates the machine of one run there, with its firewall and its injectors.
+"""The service that the harness calls on a remote host. It creates the run's machine, firewall and injectors.
 
-Lets hosts and clients find each other.
+The service listens on a probe port, which hosts and clients use to find each other's addresses. It answers each
+connection with the agent's identity and the caller's address. Only the receiver knows that address, because a host
+may have several addresses and a router may translate them.
 
-The probe port answers each connection with the agent's identity and the caller's address. Only the receiver knows
-that address, because a host has several and a router may translate them.
-
-Finds strangers on the system's ports: sockets that listen there and belong to no process of the machine.
-
-A remote machine shares its network with everything else on its host. A command that was meant for the run's
-server would reach such a stranger, and could destroy its data. The address does not matter: a command on the
-machine also reaches 127.0.0.1.
+The service also watches the ports of the system under test for foreign listeners, which are sockets of processes
+that are not part of the run. A command that was meant for the run's server would reach such a process and could
+destroy its data. Listeners on any address count, because commands on the machine can also reach 127.0.0.1.
 """
 
 import asyncio
@@ -53,7 +50,7 @@ async def listen(identity: str, port: int) -> asyncio.Server:
 
 
 async def locate(identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
-    """Return the addresses at which the agent `identity` answers, each with the address that it sees us at."""
+    """Map each address at which the agent `identity` answers to the source address that the agent saw."""
     seen = await asyncio.gather(*(_seen_as(identity, address, port) for address in addresses))
     return {address: ours for address, ours in zip(addresses, seen, strict=True) if ours}
 
@@ -85,11 +82,11 @@ async def _seen_as(identity: str, address: str, port: int) -> str:
     return ours if who == identity else ""
 
 
-_LOOK_EVERY_S = 0.05
+_SCAN_INTERVAL_S = 0.05
 _CPU_SHARE = 0.02
-"""On a slow host the watch looks less often, so that it takes at most this part of a processor."""
+"""The largest fraction of a CPU that the port watch may use. On a slow host, it polls less often."""
 
-# See sock_diag(7). /proc/net/tcp has the same facts, but the kernel walks all connections to write it.
+# See sock_diag(7). /proc/net/tcp has the same data, but the kernel scans all connections to generate that file.
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
 _REQUEST = struct.Struct("=IHH8xBB2xI48x")
 _HEADER = struct.Struct("=IH10xi")
@@ -106,46 +103,49 @@ class _Listener(NamedTuple):
 
 
 class PortWatch:
-    """Watches the `ports` of the machine `label`. `processes` returns the ids of the machine's processes."""
+    """Detects foreign listeners on `ports`.
+
+    `label` names the machine in messages, and `processes` returns the ids of the machine's processes.
+    """
 
     def __init__(self, label: str, ports: Mapping[str, int], processes: Callable[[], Collection[int]]):
         self._label = label
         self._names = {port: name for name, port in ports.items()}
         self._processes = processes
-        self._proved: set[int] = set()
-        self._on_stranger: Callable[[str], None] = lambda _: None
+        self._verified: set[int] = set()
+        self._on_conflict: Callable[[str], None] = lambda _: None
 
     async def check(self) -> None:
-        """Raise NodeError if a stranger listens on one of the ports."""
-        if self._names and (stranger := await asyncio.to_thread(self._stranger)):
-            self._on_stranger(stranger)
-            raise NodeError(stranger)
+        """Raise NodeError if a process that is not part of the run listens on one of the ports."""
+        if self._names and (conflict := await asyncio.to_thread(self._find_conflict)):
+            self._on_conflict(conflict)
+            raise NodeError(conflict)
 
-    async def watch(self, on_stranger: Callable[[str], None]) -> None:
-        """Check until a stranger appears. From now on, each check also passes its message to `on_stranger`."""
-        self._on_stranger = on_stranger
+    async def watch(self, on_conflict: Callable[[str], None]) -> None:
+        """Poll until a foreign listener appears. From now on, `check` also passes its error to the callback."""
+        self._on_conflict = on_conflict
         with suppress(NodeError):
             while self._names:
                 begun_s = time.thread_time()
-                unproved = self._has_unproved()
+                unverified = self._has_unverified()
                 took_s = time.thread_time() - begun_s
-                if unproved:
+                if unverified:
                     await self.check()
-                await asyncio.sleep(max(_LOOK_EVERY_S, took_s / _CPU_SHARE))
+                await asyncio.sleep(max(_SCAN_INTERVAL_S, took_s / _CPU_SHARE))
 
-    def _has_unproved(self) -> bool:
-        """Return whether a listener needs a closer look. This is quick, so it needs no thread."""
-        with suppress(OSError):  # the closer look reports the error
-            return any(each.port in self._names and each.inode not in self._proved for each in _listeners())
+    def _has_unverified(self) -> bool:
+        """Return whether a listener's owner has yet to be checked. This is fast enough to need no thread."""
+        with suppress(OSError):  # `check` reports the error
+            return any(each.port in self._names and each.inode not in self._verified for each in _listeners())
         return True
 
-    def _stranger(self) -> str:
-        # Two looks must agree, because a server may fork or die during one of them.
+    def _find_conflict(self) -> str:
+        # Two scans must agree, because a server may fork or exit during a scan.
         try:
-            first = dict(self._look())
-            second = dict(self._look()) if first else {}
+            first = dict(self._scan())
+            second = dict(self._scan()) if first else {}
         except OSError as error:
-            return f"{self._label}: can't list the ports in use (sock_diag): {error}"
+            return f"{self._label}: cannot list the ports in use (sock_diag): {error}"
         for listener, holder in second.items():
             if listener in first:
                 return (
@@ -155,17 +155,17 @@ class PortWatch:
                 )
         return ""
 
-    def _look(self) -> Iterator[tuple[_Listener, str]]:
+    def _scan(self) -> Iterator[tuple[_Listener, str]]:
         for listener in _listeners():
-            if listener.port not in self._names or listener.inode in self._proved:
+            if listener.port not in self._names or listener.inode in self._verified:
                 continue
             own = self._processes()
             everyone = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
             if _holder(listener, own):
-                self._proved.add(listener.inode)
+                self._verified.add(listener.inode)
             elif holder := _holder(listener, everyone):
                 yield listener, holder
-            # A dying server hides its descriptors, too. An ordinary user's servers all run as that user.
+            # Descriptors are unreadable for another user's process, but also for one of ours that is exiting.
             elif not own or os.geteuid() not in (0, listener.uid):
                 yield listener, f"a process of the user {listener.uid}"
 
@@ -210,39 +210,42 @@ OUTAGE_MARKER = "outage"
 
 
 class HostFacts(TypedDict):
-    """A random name of the agent, the host's IP addresses, and the boot id of its kernel."""
+    """A description of a host."""
 
     identity: str
+    """A random name of the agent."""
     addresses: list[str]
     kernel: str
+    """The boot id of the host's kernel."""
 
 
 class MachineSpec(TypedDict):
-    """The machine that the harness asks for.
-
-    `everyone` has all addresses of the cluster and its clients. `clients` is the clients' address as this host
-    sees it. `device` is the block device for a disk that can fail, or `mapped_disk.LOOP`. If it is empty, the disk
-    is a plain file. `ports` are the TCP ports that the system declares.
-    """
+    """The machine that the harness asks the agent to create."""
 
     name: str
     address: str
     probe_port: int
     ports: dict[str, int]
+    """The TCP ports that the system under test declares."""
     everyone: list[str]
+    """All addresses of the cluster and its clients."""
     clients: str
+    """The clients' address, as this host sees it."""
     device: str
+    """The block device for a disk that supports faults, or `mapped_disk.LOOP`. Empty for a plain image file."""
     disk_mb: int
     log_limit_mb: int
 
 
 class MachineFacts(TypedDict):
-    """The directories of a new machine, the capabilities that it lacks, and why strangers can connect (or empty)."""
+    """A description of a newly created machine."""
 
     directory: str
     software: str
     missing: dict[str, str]
+    """The capabilities that the machine lacks, each with the reason."""
     exposed: str
+    """Why outside hosts can connect to the machine. Empty if they cannot."""
 
 
 class HostService:
@@ -309,8 +312,8 @@ class HostService:
             f"{spec['name']} ({spec['address']})", spec["ports"], self.machine.hardware.pids
         )
         await self.ports.check()
-        exposed = await firewall.reject_strangers(self._cgroup, spec["ports"].values())
-        watch = self.ports.watch(lambda text: self._emit({"event": "stranger", "text": text}))
+        exposed = await firewall.reject_outsiders(self._cgroup, spec["ports"].values())
+        watch = self.ports.watch(lambda text: self._emit({"event": "port_conflict", "text": text}))
         self._watching = asyncio.create_task(watch)
         missing |= await self.injectors.prepare(spec["address"], spec["everyone"])
         await (self.machine.hardware.install() if blank else self.machine.hardware.switch_on())
@@ -338,8 +341,8 @@ class HostService:
     async def expect_outage(self) -> None:
         """Prepare for a power cut of the host, after which another agent takes over the machine.
 
-        This also flushes the software that the system has unpacked. The machine's disk is another file system and
-        is not flushed. The processes stop last, or the cut would take their reports of writes that they answered.
+        This also flushes the software that the adapter has unpacked, but not the machine's data disk. Finally it
+        stops the processes and sends their pending output, so that no node event is lost in the power cut.
         """
         (self._directory / OUTAGE_MARKER).touch()
         with kernel.opened(self._directory) as fd:
@@ -367,7 +370,7 @@ class HostService:
         if (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
             raise NodeError(
                 f"{self._directory} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
-                "free some, or name another `directory`"
+                "free some space, or choose another `directory`"
             )
         why = why_no_ext4(self._directory)
         return DirectoryDisk(directory) if why else Ext4Disk(directory, size_mb), missing_capabilities(why)
@@ -376,7 +379,7 @@ class HostService:
         try:
             self._listener = self._listener or await listen(self._identity, port)
         except OSError as error:
-            raise NodeError(f"can't listen for probes on port {port}: {error.strerror}") from error
+            raise NodeError(f"cannot listen for probes on port {port}: {error.strerror}") from error
 
     def _upload_path(self, name: str) -> Path:
         if not name.isalnum():
@@ -385,9 +388,9 @@ class HostService:
 
 
 def limit_output(emit: Emit, limit_mb: int) -> Emit:
-    """Wrap `emit` so that each output stream stops with the chunk that passes the limit.
+    """Wrap `emit` so that each output stream ends after the chunk that exceeds the limit.
 
-    The harness would not keep more, and output that can't be sent yet stays in this host's memory.
+    The harness would discard further output, and output that is waiting to be sent uses this host's memory.
     """
     sent = Counter[tuple[int, int]]()
 

@@ -1,4 +1,4 @@
-"""Offers `nodes.agent.injectors` to the harness: faults of a remote host's disk, network and clocks."""
+"""The calls through which the harness injects disk, network and clock faults on a remote host."""
 
 import asyncio
 import os
@@ -35,8 +35,8 @@ class Injectors:
         """Find the interfaces that lead to the cluster; return the capabilities that this host lacks, and why."""
         if os.geteuid() != 0:
             return {
-                "TrafficShaper": "an ordinary user can't shape traffic: log in as root, or allow sudo",
-                "Clocks": "an ordinary user can't set the clock: log in as root, or allow sudo",
+                "TrafficShaper": "an ordinary user cannot shape traffic: log in as root, or allow sudo",
+                "Clocks": "an ordinary user cannot set the clock: log in as root, or allow sudo",
             }
         self._interfaces = await self._run(netem.interfaces_to, everyone, address)
         logs_writes = await self._run(mapper.has, "log-writes")
@@ -72,20 +72,20 @@ class Injectors:
         await self._run(lambda: self._disk.break_disk(self._machine.root(), key, fault, amount))
 
     async def mend_disk(self, key: str) -> bool:
-        """End a disk fault; return whether no other key keeps it active. A power cut has ended all faults."""
+        """End a disk fault, and return False if another key keeps it active. A power cut ends all disk faults."""
         machine = self._machine
         return await self._run(lambda: not machine.hardware.boot or self._disk.mend_disk(machine.root(), key))
 
     async def disk_bites(self) -> dict[str, int]:
         """Return how often each disk fault has had an effect."""
-        return await self._run(self._disk.bites)
+        return await self._run(self._disk.effect_counts)
 
     async def probe_disk(self) -> dict[str, Any]:
         """Return the fields of a `DiskProbe`."""
         return await self._run(lambda: self._disk.probe(self._machine.root()))
 
     async def repair_disk(self) -> str:
-        """Restart the machine with a check of its file system, and return the outcome of that."""
+        """Switch the machine off, run e2fsck, switch the machine on, and return a description of the outcome."""
         machine = self._machine
         if machine.hardware.boot:
             await machine.processes.kill()
@@ -113,5 +113,5 @@ class Injectors:
     @property
     def _disk(self) -> MappedDisk:
         if not isinstance(self._machine.disk, MappedDisk):
-            raise NodeError("its disk is not a block device, so it can't be made to fail")
+            raise NodeError("its disk is not a block device, so it does not support disk faults")
         return self._machine.disk

@@ -2,8 +2,9 @@
 
 A frame is two lengths, a JSON object and raw bytes. The raw part carries the `bytes` values of the object.
 
-Each side numbers its messages and keeps them until the other side acknowledges them. After a reconnect it sends
-the rest again. So every message arrives once and in order, as long as both sides live. This module does no I/O.
+Each side numbers its messages and keeps them until the other side acknowledges them. After a reconnect, it resends
+the unacknowledged messages. Every message therefore arrives once and in order, unless one side crashes. This
+module does no I/O.
 """
 
 import io
@@ -90,7 +91,7 @@ class ReliableStream:
         return message
 
     def acknowledgement(self) -> bytes:
-        """Return an acknowledgement if many messages wait for one, so that the other side can free them."""
+        """Return an acknowledgment if many messages are unacknowledged, and otherwise no bytes."""
         if self.received - self._acknowledged < _ACKNOWLEDGE_EVERY:
             return b""
         self._acknowledged = self.received

@@ -1,8 +1,9 @@
-"""The agent's process on a remote host. It lives for one run, whatever happens to the connections.
+"""The agent's server process on a remote host. It lasts for one run, even if SSH connections break.
 
 The agent listens on a Unix socket in its directory, and `attach` connects the harness to that socket. The agent
-serves one harness, which it knows by a token. If that harness stays away too long, the agent heals the host and
-exits. If the agent is killed, its parent heals the host. If both are killed, a second watchdog does.
+serves a single harness, which it recognizes by a token. If that harness is disconnected for too long, the agent
+cleans up the host and exits. If the agent is killed, its parent process cleans up. If both are killed, a separate
+watchdog process does.
 
 A request is {"id", "call", "args", "kwargs"}. `call` is the dotted path of a coroutine of `HostService`. The reply
 is {"id", "result"} or {"id", "error", "text"}, where `error` names a class of `harness.errors`.
@@ -49,7 +50,7 @@ class AgentServer:
         self._requests: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Serve until the harness ends the run or stays away, and then heal the host."""
+        """Serve until the harness ends the run or is disconnected for too long, and then undo all faults."""
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._over.set)
         self._start_alarm()
@@ -65,7 +66,7 @@ class AgentServer:
             while True:
                 await asyncio.sleep(LEASE_S / 4)
                 await self._service.firewall.renew()
-        except AckedError as error:  # going on would let a partition end without the harness knowing
+        except AckedError as error:  # otherwise a partition could expire without the harness noticing
             self._shut_down(str(error))
 
     async def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -97,7 +98,7 @@ class AgentServer:
                 writer.write(self._stream.acknowledgement())
 
     async def _greet(self, hello: Frame, paths: list[ManagementPath], writer: asyncio.StreamWriter) -> bool:
-        """Answer a hello, and return whether this harness is served. If it is, send the messages it missed."""
+        """Answer a hello, and return whether the harness is accepted. If it is, resend the messages it missed."""
         if hello.get("evict"):
             if self._token is None and self._leftovers is not None:  # nothing has changed since the cleaning
                 writer.write(encode({"left": self._leftovers}))
@@ -105,7 +106,7 @@ class AgentServer:
             return False
         if self._token not in (None, hello["token"]):
             writer.write(
-                encode({"refused": "another run has this machine, or another node of this run does"})
+                encode({"refused": "this machine is in use by another run, or by another node of this run"})
             )
             return False
         for path in paths:
@@ -129,7 +130,7 @@ class AgentServer:
         except OSError as error:
             failure = NodeError(f"{error.filename or self._directory}: {error.strerror or error}")
         except FrameError as error:
-            failure = NodeError(f"the result of {request['call']} can't be sent: {error}")
+            failure = NodeError(f"the result of {request['call']} cannot be sent: {error}")
         except Exception as error:
             failure = HarnessError(f"{request['call']}: {type(error).__name__}: {error}")
         self._post({"id": request["id"], "error": type(failure).__name__, "text": str(failure)})
@@ -149,7 +150,7 @@ class AgentServer:
 
 
 def serve(code: str, directory: Path) -> None:
-    """Run the agent of `directory` in a child process and watch over it. Returns at once if an agent runs already."""
+    """Run the agent in a child process, and clean up when it exits. Return at once if an agent is running."""
     os.chdir(directory)  # the path of a socket must be short
     lock = os.open(LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -183,10 +184,10 @@ def serve(code: str, directory: Path) -> None:
 
 
 def _start_second_watchdog(code: str, directory: Path) -> subprocess.Popen[bytes]:
-    """Start a process that heals the host as soon as this process releases its lock.
+    """Start a process that cleans up the host as soon as this process releases its lock.
 
-    The watchdog has its own session and systemd scope, so that one signal does not end both processes. It waits as
-    flock(1), which is too small to attract the OOM killer.
+    The watchdog has its own session and systemd scope, so that one signal does not end both processes. The waiting
+    process is flock(1), which uses so little memory that the OOM killer will not choose it.
     """
     systemd = os.geteuid() == 0 and Path("/run/systemd/system").is_dir()
     scope = ["systemd-run", "--scope", "--quiet", "--collect"] if systemd else []

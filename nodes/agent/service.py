@@ -2,7 +2,7 @@
 
 `nodes.backends.agent_machine.AgentMachine` is its client. For a local machine, the client calls the service
 directly. For SSH and Vagrant machines, it calls the same coroutines through a proxy
-(`nodes.backends.ssh.channel`). So their arguments and results must be JSON values or bytes, and a tuple may
+(`nodes.backends.ssh.channel`). Arguments and results must therefore be JSON values or bytes, and a tuple may
 arrive as a list.
 """
 
@@ -26,7 +26,7 @@ _TRIAL_S = 0.02
 class MachineService:
     """The processes, files, disk and power of a machine. See `Hardware` for the arguments.
 
-    `emit` receives the events of `nodes.agent.linux.processes`, and {"event": "lost", "text"} if PID 1 dies.
+    `emit` receives the events of `nodes.agent.linux.processes`, and {"event": "lost", "text"} if PID 1 crashes.
     """
 
     def __init__(
@@ -74,29 +74,31 @@ class MachineService:
         """Call `StallingDisk.stall`. Return None if the machine is off."""
         return await asyncio.to_thread(self._stalling_disk.stall) if self.hardware.boot else None
 
-    async def flush_passes(self) -> bool:
-        """Begin a flush, and return whether it finishes as on a healthy disk."""
+    async def flush_completes(self) -> bool:
+        """Start a trial flush, and return whether it completes as quickly as on a healthy disk."""
         trial = self._trial = TrialFlush(Path(f"{self.root()}{self.disk.directory}"))
         trial.start()
         await asyncio.to_thread(trial.join, _TRIAL_S)
         return trial.passed
 
     async def release_flushes(self) -> None:
-        """End the stall, and wait until the flush of `flush_passes` has ended; raises NodeError."""
+        """End the stall, and wait until the trial flush has completed; raises NodeError."""
         await asyncio.to_thread(self._stalling_disk.release)
         if trial := self._trial:
             await asyncio.to_thread(trial.join, RELEASE_S)
             if trial.is_alive():
-                raise NodeError(f"{self.hardware.name}: a flush still waits {RELEASE_S:g} s after its stall")
+                raise NodeError(
+                    f"{self.hardware.name}: a flush still hangs {RELEASE_S:g} s after the stall ended"
+                )
 
     @property
     def _stalling_disk(self) -> StallingDisk:
         if not isinstance(self.disk, StallingDisk):
-            raise NodeError(f"the disk of {self.hardware.name} can't stall its flushes")
+            raise NodeError(f"the disk of {self.hardware.name} cannot stall its flushes")
         return self.disk
 
     async def rot(self, bits: int, seed: int) -> int:
-        """Flip bits of durable data, and return how many flips the files show."""
+        """Flip bits of durable data, and return how many flips are visible to readers."""
 
         def flip() -> int:
             with self.disk.raw() as blocks:

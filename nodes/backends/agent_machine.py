@@ -1,12 +1,7 @@
-"""The one implementation of `harness.api.machine.Machine` for real processes: a client of the agent's service.
+"""Implements `harness.api.machine.Machine` for real processes, by calling the agent's `MachineService`.
 
-Local machines call the service in-process. SSH and Vagrant machines call it over a channel. Their subclasses add
-only the capabilities that the other backends lack.
-
-Copies files from a machine, which is not trusted.
-
-The copies are plain files of the user who runs the harness: mode 0644 if everybody could read the original, and
-0600 otherwise. Nothing is written outside the target directory. A failed copy leaves no partial file.
+Local machines call the service in-process. SSH and Vagrant machines call it over an SSH channel. Each backend has
+a subclass that adds the capabilities which are specific to that backend.
 """
 
 import asyncio
@@ -66,7 +61,7 @@ class AgentMachine:
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> Completed:
-        """Run a command with PATH, HOME, LANG and `env`. A daemon that it leaves behind is not waited for."""
+        """Run a command with PATH, HOME, LANG and `env`. Do not wait for a daemon that the command starts."""
         status, stdout, stderr = await self.service.processes.run(
             list(argv), stdin, dict(env or {}), timeout_s=timeout_s
         )
@@ -80,7 +75,7 @@ class AgentMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> ProcessHandle:
-        """Start a supervised process; raises NodeError if it can't start, or if one of that name still runs."""
+        """Start a supervised process; raises NodeError if it cannot start, or if its name is already in use."""
         process = self.processes.add(name, self.service.processes, on_line)
         try:
             async with self._without_stalls():
@@ -107,8 +102,10 @@ class AgentMachine:
     async def directory_of(self, user: str) -> str:
         done = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])
         if done.returncode != 0:
-            raise NodeError(f"{self.name}: no directory for the user {user}: {last_line(done.stderr)}")
-        if done.stdout:  # a flush at each restart would commit the journal, with the server's changes
+            raise NodeError(
+                f"{self.name}: cannot create a directory for the user {user}: {last_line(done.stderr)}"
+            )
+        if done.stdout:  # flush only a new directory: a flush also makes the server's changes durable
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
 
@@ -172,8 +169,8 @@ class AgentMachine:
     async def flushes_stalled(self, key: str) -> Stall:
         for_ns = min(self._stalls.lasted_ns(key), LONGEST_STALL_S * 10**9)
         async with self._changing_stalls:
-            if key in self._stalls.active and await self.service.flush_passes():
-                raise NodeError(f"a flush has passed the stall of {self.name}")
+            if key in self._stalls.active and await self.service.flush_completes():
+                raise NodeError(f"a flush completed on {self.name} although its flushes were stalled")
         return Stall(for_ns=for_ns, caveat=self._caveat)
 
     async def release_flushes(self, key: str) -> bool:
@@ -185,9 +182,9 @@ class AgentMachine:
 
     @asynccontextmanager
     async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:
-        """End the stalls, and allow none during an action that would wait for them.
+        """End all flush stalls, and prevent new ones, during an action that a stall would block.
 
-        An `outage` ends them by itself, so that the stalled flushes never succeed.
+        With `outage`, the stalled flushes are not released, because the power cut must keep them from succeeding.
         """
         self._disk_users += 1
         try:
@@ -206,9 +203,12 @@ _FILES_AT_ONCE = 8
 
 
 async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: int) -> None:
-    """Copy a file or a directory, without links, sockets, pipes and devices.
+    """Copy a file or a directory from a machine, skipping links, sockets, pipes and devices.
 
-    Raises DirectoryError if `local` can't be written, and NodeError if `remote` can't be read or exceeds
+    The machine is not trusted. Nothing is written outside `local`, and a failed copy leaves no partial file. The
+    copies belong to the current user, with mode 0644 if the original was world-readable and 0600 otherwise.
+
+    Raises DirectoryError if `local` cannot be written, and NodeError if `remote` cannot be read or exceeds
     `limit_mb`. Files that were copied completely stay.
     """
     entries = iter(await files.walk(remote))
@@ -223,7 +223,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
                 while chunk := await files.read(remote, entry["path"], file.tell()):
                     inode, data = chunk
                     if (remaining := remaining - len(data)) < 0:
-                        raise NodeError(f"{remote} holds more than the limit of {limit_mb} MB")
+                        raise NodeError(f"{remote} is larger than the limit of {limit_mb} MB")
                     if file.tell() and inode != previous:  # the file was replaced, so start again
                         file.truncate(file.seek(0))
                         continue
@@ -248,7 +248,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
                 elif stat.S_ISREG(entry["mode"]):
                     await copy(entry, target)
             except OSError as error:
-                raise DirectoryError(f"{target}: can't be written: {error.strerror or error}") from error
+                raise DirectoryError(f"{target}: cannot be written: {error.strerror or error}") from error
 
     await together(work() for _ in range(_FILES_AT_ONCE))
 

@@ -1,6 +1,7 @@
-"""Machines that Acked neither starts nor enters, such as those of a managed database.
+"""The backend `external`, for servers that Acked can neither start nor log in to, such as a managed database.
 
-The system's settings say how to connect. The only fault is a command of the user's (`faults.operator`).
+The system's settings specify how to connect. The only available fault is a command that the user provides
+(`faults.operator`).
 """
 
 from collections.abc import Collection, Mapping
@@ -12,7 +13,7 @@ from harness.api import Backend, Cluster, ClusterConfig, Machine, UsageError
 
 
 class ExternalMachine(Machine):
-    """A name for an endpoint. Everything that needs a shell raises UsageError."""
+    """A placeholder for an external server. Every method that needs a shell raises UsageError."""
 
     name = ""
 
@@ -41,7 +42,7 @@ class ExternalBackend(Backend):
 
 
 class ExternalCluster(Cluster):
-    """Endpoints. The clients use the network of the harness's host."""
+    """A cluster of external servers. The clients connect over the network of the harness's host."""
 
     backend = "external"
     machines: Mapping[str, Machine] = {}
@@ -51,11 +52,11 @@ class ExternalCluster(Cluster):
         self.machines = {name: ExternalMachine(name) for name in config.names}
 
     async def up(self) -> None:
-        """Start nothing: the servers run already."""
+        """Do nothing, because the servers are already running."""
 
     async def down(self) -> None:
         """Leave the servers running."""
 
     @override
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        raise UsageError("the network of external machines can't be probed")
+        raise UsageError("the network of external machines cannot be probed")

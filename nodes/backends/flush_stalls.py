@@ -1,15 +1,15 @@
-"""The times of the stalls of one disk's flushes, which every backend keeps on the harness's clock."""
+"""Records how long the flushes of a disk have been stalled, measured by the harness's clock."""
 
 from collections.abc import Callable
 
 
 class StallTimes:
-    """Stalls by key. They may overlap, and may end before their heal."""
+    """The flush stalls of one disk, by key. Stalls may overlap, and may be interrupted before they are healed."""
 
     def __init__(self, now_ns: Callable[[], int]) -> None:
         self._now_ns = now_ns
         self.active: dict[str, int] = {}
-        """When each stall began that has not ended."""
+        """The start time of each active stall, in nanoseconds."""
         self._lasted_ns: dict[str, int] = {}
 
     def begin(self, key: str) -> None:
@@ -26,7 +26,7 @@ class StallTimes:
         self.active.clear()
 
     def end(self, key: str) -> bool:
-        """Forget a stall, and return whether no other is active."""
+        """Forget a stall, and return True if no other stall is active."""
         self.active.pop(key, None)
         self._lasted_ns.pop(key, None)
         return not self.active

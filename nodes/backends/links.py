@@ -1,9 +1,10 @@
-"""What links do to packets, in the simulator and in the relay of local machines. A link is one direction.
+"""Models network links and their faults, for the simulator and for the packet relay of local machines.
 
-Every packet has a random latency. Faults are added under keys: a cut drops packets, a clog holds them until it
-ends, and `PacketFaults` delay, lose, duplicate, reorder and throttle them.
+A link carries packets in one direction, each with a random latency. A partition (`cut`) drops packets. A clog
+queues packets and delivers them when it is healed. `PacketFaults` delay, drop, duplicate, reorder and throttle
+packets. Each fault has a key, so that faults can overlap and be healed independently.
 
-The bookkeeping of cuts and packet faults that the backends share.
+`KeyedSwitch` tracks overlapping partitions for the backends that implement them with a firewall.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ HELD_BACK_NS = 5 * MS
 
 
 class PacketLink:
-    """One direction between two stations. Faults affect probes too, but the counters ignore probes."""
+    """The link from one host to another. Faults affect probes too, but the counters ignore probes."""
 
     def __init__(self, draws: random.Random, base_ns: int, spread_ns: int) -> None:
         self.shapes: dict[str, PacketFaults] = {}
@@ -66,7 +67,7 @@ class PacketLink:
         self._faults = combine(self.shapes.values()) if self.shapes else None
 
     def arrivals(self, now_ns: int, size_bytes: int, *, probe: bool = False) -> tuple[int, ...]:
-        """Return the zero, one or two arrival times of a packet sent now. Cuts and clogs apply on arrival."""
+        """Return the zero, one or two arrival times of a packet. Partitions and clogs are applied on arrival."""
         flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
         faults = self._faults
         if faults is None:
@@ -99,16 +100,16 @@ class PacketLink:
         return late_ns
 
     def drop(self, *, probe: bool = False) -> None:
-        """Count a packet that a cut has dropped."""
+        """Count a packet that a partition has dropped."""
         self.dropped += not probe
 
     def when_open(self, deliver: Callable[[], object], *, probe: bool = False) -> None:
-        """Hold a packet, and call `deliver` when the link is unclogged."""
+        """Queue a packet, and call `deliver` when the link is unclogged."""
         self.held += not probe
         self._opening.append(deliver)
 
     def unclog(self, key: str) -> None:
-        """Remove a clog. If it was the last one, deliver all held packets in order."""
+        """Remove a clog. If it was the last one, deliver all queued packets in order."""
         self.clogs.discard(key)
         if not self.clogs:
             waiting, self._opening = self._opening, []
@@ -119,7 +120,7 @@ class PacketLink:
 class PacketNetwork:
     """All links of a network. `harness.api.capabilities` documents the methods for faults.
 
-    `stream` returns the random numbers that belong to a name.
+    `stream` returns the random number generator for a given name.
     """
 
     def __init__(
@@ -172,7 +173,7 @@ class PacketNetwork:
 
 
 class KeyedSwitch(ABC):
-    """Implements `cut` and `mend` of `harness.api.capabilities.Switch`. A link is cut while any key cuts it."""
+    """Tracks the partitions of a `harness.api.capabilities.Switch`. A link is blocked while any key blocks it."""
 
     def __init__(self, places: Collection[str]) -> None:
         self._names = frozenset(places)
@@ -181,7 +182,7 @@ class KeyedSwitch(ABC):
 
     async def cut(self, key: str, links: Collection[Link]) -> None:
         if unknown := sorted({place for link in links for place in link} - self._names):
-            raise HarnessError(f"no such place on the network: {', '.join(unknown)}")
+            raise HarnessError(f"no such host on the network: {', '.join(unknown)}")
         self._cuts[key] = self._cuts.get(key, frozenset()) | frozenset(links)
         await run_to_completion(self._update())
 
@@ -199,7 +200,7 @@ class KeyedSwitch(ABC):
 
     @abstractmethod
     async def _apply(self, links: frozenset[Link]) -> None:
-        """Cut exactly these links. A link that stays cut keeps its count."""
+        """Block exactly these links. A link that stays blocked keeps its count of dropped packets."""
 
 
 def combine(faults: Collection[PacketFaults]) -> PacketFaults:

@@ -1,6 +1,7 @@
-"""The harness's side of supervised processes: turns the events of a machine into logs, lines and deaths.
+"""Handles the output and the exits of supervised processes in the harness.
 
-Writes the output of a supervised process to a log of limited size, and passes complete lines to listeners.
+A machine sends an event for each chunk of output and for each exit. This module writes the output to logs of
+limited size, passes complete lines to listeners, and reports unexpected exits with their likely cause.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ _TAIL_BYTES = 1 << 15
 """Enough for an error and the list of options that some servers print after it."""
 _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
-"""What a process printed before a pause of this length does not explain its exit."""
+"""Output that is followed by a pause of this length is not considered as the reason for an exit."""
 
 _REASONS = (
     re.compile(
@@ -37,11 +38,11 @@ _REASONS = (
     ),
     re.compile(r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):"),
 )
-"""How servers word the cause of a failure, and how they mark an error."""
+"""Patterns for the line that explains an exit, in order of preference: specific causes, then error markers."""
 
 
 class LineBuffer:
-    """Splits a stream into lines. To bound memory, a line beyond LONGEST_LINE_BYTES only goes to the log."""
+    """Splits a stream into lines. To limit memory use, a line longer than LONGEST_LINE_BYTES is only logged."""
 
     def __init__(self) -> None:
         self._held = b""
@@ -62,7 +63,7 @@ class LineBuffer:
         return block, lines
 
     def rest(self) -> bytes:
-        """Return the unfinished last line. It is only for the log, because half a report is not evidence."""
+        """Return the unfinished last line. It is only logged, because a partial node event cannot be trusted."""
         rest, self._held = self._held, b""
         return rest
 
@@ -70,7 +71,7 @@ class LineBuffer:
 class LogStream:
     """One output stream of a process, appended to the descriptor `log`.
 
-    `recorder` and `on_line` receive each complete line. A recorder stores the lines, so the log then omits them.
+    `recorder` and `on_line` receive each complete line. If there is a recorder, the log omits those lines.
     """
 
     def __init__(
@@ -151,7 +152,7 @@ class LogStream:
 
 
 def reason_among(lines: Sequence[str]) -> str:
-    """Return the line that says why a server exited. Its very last line often says only that it did."""
+    """Return the line that best explains why a server exited. The last line often only states that it exited."""
     unindented = [line for line in reversed(lines) if not line.startswith(" ")]
     found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
     return next(found, lines[-1] if lines else "")
@@ -165,7 +166,7 @@ def open_log(
         files.claim(path).parent.mkdir(parents=True, exist_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
     except OSError as error:
-        raise DirectoryError(f"can't open a log: {error}") from error
+        raise DirectoryError(f"cannot open a log: {error}") from error
     if os.fstat(fd).st_size > 0:
         with suppress(OSError):  # on a full disk, the first lost line causes the warning
             os.write(fd, f"--- {path.stem} started again, {datetime.now(UTC):%F %T} UTC\n".encode())
@@ -180,7 +181,7 @@ class ProcessHandle:
         self.number = number
         self.streams = streams
         self.watchers = 0
-        """How many callers have waited for or requested the exit. If any has, the exit is not a `UnexpectedExit`."""
+        """How many callers have waited for or requested the exit. If any has, the exit is not unexpected."""
         self._supervisor = supervisor
         self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
@@ -203,7 +204,7 @@ class ProcessHandle:
             await self._supervisor.stop(self.number, grace_s)
 
     def reason(self) -> str:
-        """Return the line of the output that best explains the exit. A killed process explains nothing."""
+        """Return the output line that best explains the exit. After SIGKILL, that is the last error line."""
         out, err = self.streams
         return err.last_line if self.returncode == KILLED else reason_among([*out.lines, *err.lines])
 
@@ -229,7 +230,7 @@ class ProcessTable:
         self._processes: list[ProcessHandle] = []
 
     def add(self, name: str, supervisor: Supervisor, on_line: OnLine | None) -> ProcessHandle:
-        """Open the log of a process that is about to start; raises NodeError if one of that name still runs."""
+        """Open the log of a process that is about to start; raises NodeError if its name is already in use."""
         config, log = self._config, self._directory / self._log(name)
         if any(process.name == name and process.returncode is None for process in self._processes):
             raise NodeError(f"{self.machine}: {name} is running already; see {log}")
@@ -252,7 +253,7 @@ class ProcessTable:
                     self._report(process.name, status, process.reason(), self._log(process.name))
             case {"event": "lost", "text": text}:
                 self._report(MACHINE, KILLED, text, "")
-            case {"event": "stranger", "text": text} if self._config.on_stranger:
+            case {"event": "port_conflict", "text": text} if self._config.on_stranger:
                 self._config.on_stranger(text)
 
     def abandon(self) -> None:

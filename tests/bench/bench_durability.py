@@ -1,4 +1,4 @@
-"""How fast a history is judged: appends and reads on three nodes, with a failover that loses a thousand writes.
+"""How fast a history is checked: appends and reads on three nodes, with a failover that loses a thousand writes.
 
     python -m tests.bench.bench_durability [OPERATIONS]
 
@@ -112,7 +112,7 @@ def kills(count: int) -> list[Injection]:
     ]
 
 
-def judge(path: Path, count: int, name: str) -> None:
+def check_history(path: Path, count: int, name: str) -> None:
     run = RecordedRun(
         contract=contract_for(Mode.ASYNC, NODES),
         history=read_recorded(path),
@@ -150,7 +150,7 @@ def judge(path: Path, count: int, name: str) -> None:
 
 def main() -> None:
     if len(sys.argv) == 4:
-        judge(Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
+        check_history(Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
         return
     count = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
     with tempfile.TemporaryDirectory() as directory:

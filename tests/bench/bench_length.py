@@ -1,8 +1,8 @@
-"""The memory that judging and reporting take for each acknowledged write.
+"""The memory that checking and reporting take for each acknowledged write.
 
     python -m tests.bench.bench_length SHORT_RUN LONG_RUN
 
-Takes the directories of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Judges each
+Takes the directories of two runs of one scenario, for example with `--set time_limit_s=30` and `=300`. Checks each
 run and renders its page in a new process, as `acked run` does at its end. Prints the peak memory and the CPU time,
 and their slopes between the two runs. The memory should grow by about 2 KB a write.
 """

@@ -37,7 +37,7 @@ print(time.perf_counter() - began_s, written() - before)
 """
 
 Load = Callable[[Pair, Path], tuple[float, int, int]]
-"""Commits in a directory. Returns the seconds, the bytes that the database wrote, and those that the mirror sent."""
+"""Commits in a directory, and returns the seconds, the bytes written and the bytes that the mirror sent."""
 
 
 def sent() -> int:

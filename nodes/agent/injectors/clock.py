@@ -1,7 +1,8 @@
-"""Moves the host's clocks, changes their speed, and restores them afterwards.
+"""Makes the host's clocks jump or drift, and restores them afterwards.
 
-The original state goes into a file before the first change, so that clean-up can restore it even if the agent was
-killed. The reference is CLOCK_MONOTONIC_RAW, which no adjustment affects. Time services are paused meanwhile.
+The original state is saved in a file before the first change, so that cleanup can restore it even if the agent was
+killed. The state is measured against CLOCK_MONOTONIC_RAW, which no adjustment affects. Time services such as ntpd
+are paused until the clocks are restored.
 """
 
 import ctypes
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 MAX_PPM = 100_000
-"""The kernel allows a drift of a tenth in either direction."""
+"""The kernel allows a drift of 10% in either direction."""
 SAVED = "clocks"
 """The name of the file with the original state."""
 
@@ -27,7 +28,7 @@ _MODES_AT, _FREQ_AT, _TICK_AT, _SIZE = 0, 16, 88, 208
 _TOLERANCE_NS = 10_000_000
 """A smaller error may be the clock's natural drift, and is not corrected."""
 _TIME_SERVICES = frozenset({"chronyd", "ntpd", "openntpd", "systemd-timesyn", "phc2sys"})
-"""The kernel cuts process names to 15 characters."""
+"""The kernel truncates process names to 15 characters."""
 _INITIAL = {"pid": 0xEFFF_FFFC, "uts": 0xEFFF_FFFE, "user": 0xEFFF_FFFD, "time": 0xEFFF_FFFA}
 """The inode numbers of the initial namespaces (include/linux/proc_ns.h)."""
 _CAP_SYS_TIME = 25
@@ -41,7 +42,7 @@ class _Speed(NamedTuple):
 
 
 def why_not() -> str | None:
-    """Return why this process can't or must not change the clocks, or None."""
+    """Return why this process cannot or must not change the clocks, or None."""
     if any(Path("/proc/self/ns", name).stat().st_ino != number for name, number in _INITIAL.items()):
         return "it runs in namespaces, as a container does, and shares the clock of its host"
     effective = next(
@@ -64,7 +65,7 @@ def jump(directory: Path, by_ns: int) -> None:
 
 
 def drift(directory: Path, ppm: int) -> None:
-    """Make the clocks run `ppm` millionths too fast (0: at their original speed); OSError beyond MAX_PPM."""
+    """Make the clocks run `ppm` parts per million faster than originally; raises OSError beyond MAX_PPM."""
     _save(directory)
     original = _Speed(*json.loads((directory / SAVED).read_text())["speed"])
     ticks = round(ppm / 100)  # the tick has steps of 100 ppm, and the frequency covers the rest

@@ -1,6 +1,6 @@
-"""Ends the fault `flush error` after one flush has failed.
+"""Counts failed system calls, and ends the fault `flush error` after the first failed flush.
 
-Counts failed system calls by process, with the kernel's histogram triggers.
+The counts come from the kernel's histogram triggers (Documentation/trace/histogram.rst).
 """
 
 import errno
@@ -18,20 +18,19 @@ _POLL_S = 0.01
 
 
 class OneShotWatch:
-    """Loads the `healthy` table as soon as a flush has failed. Create it before the fault, and start it after.
+    """Loads the device-mapper table `healthy` as soon as a flush has failed.
 
-    The constructor flushes this one disk, so that the fault hits a new write of the system under test.
+    Create the watch before injecting the fault, and start it afterwards. The constructor flushes the disk, so that
+    the fault affects a new write of the system under test.
     """
 
     def __init__(self, healthy: str, directory: str) -> None:
         self._healthy = healthy
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="watch for a flush error", daemon=True)
-        self.struck = 0
-        with (
-            suppress(OSError),
-            kernel.opened(Path(directory)) as fd,
-        ):  # it may report an earlier fault's error
+        self.failed_flushes = 0
+        # The flush may report an error that an earlier fault caused.
+        with suppress(OSError), kernel.opened(Path(directory)) as fd:
             kernel.flush_file_system(fd)
         begin(errno.EIO)
 
@@ -51,7 +50,7 @@ class OneShotWatch:
             if self._over.wait(_POLL_S):
                 return
         mapper.exchange(self._healthy)
-        self.struck = 1
+        self.failed_flushes = 1
 
 
 _TRACING = Path("/sys/kernel/tracing/events/syscalls")
@@ -80,7 +79,7 @@ def end(error: int) -> None:
 
 
 def count(error: int, *, without: Collection[int] = ()) -> int:
-    """Return the count of an error, except in the processes `without`."""
+    """Return how many calls have failed with `error`, ignoring the processes whose ids are in `without`."""
     return sum(
         hits
         for each in CALLS[error]

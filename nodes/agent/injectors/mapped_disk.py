@@ -1,6 +1,7 @@
-"""A disk that can be made to fail: ext4 on a block device, with a device-mapper device in between.
+"""A disk that supports faults: ext4 on a device-mapper device, which is stacked on a block device.
 
-A power cut ends all faults. The disk then holds the flushed data, without the writes that a lying disk withheld.
+A fault is injected by replacing the device-mapper table. A power cut ends all faults. Afterwards the disk contains
+the flushed data, except for writes whose flushes the fault `lying flush` only pretended to perform.
 """
 
 import asyncio
@@ -26,12 +27,12 @@ from nodes.agent.linux.extents import BlockDevice
 from nodes.agent.linux.programs import call, find, last_line
 
 LOOP = "loop"
-"""In place of a device: a loop device on a file of the host."""
+"""A special device name that requests a loop device on a file of the host."""
 
 _MERGE_S = 60.0
 
 SHARED = frozenset({"slow", "full"})
-"""Several injections of such a fault may overlap. Different faults never do: the heal of one could end the other."""
+"""The faults that may overlap with themselves. Different faults may not, because one heal could end both."""
 
 
 class ActiveFault(NamedTuple):
@@ -44,7 +45,7 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `DataDisk` and `StallingDisk` on `device`, mounted on `directory/disk`. Only `LOOP` heeds `size_mb`."""
+    """A `DataDisk` and `StallingDisk` on `device`, mounted on `directory/disk`. Only `LOOP` uses `size_mb`."""
 
     def __init__(self, directory: Path, device: str, size_mb: int) -> None:
         self.directory = directory / "disk"
@@ -54,7 +55,7 @@ class MappedDisk:
         self._sectors = 0
         self._journal = mapper.Range(0, 0)
         self._active: dict[str, ActiveFault] = {}
-        self._bites: Counter[str] = Counter()
+        self._effect_counts: Counter[str] = Counter()
         self._stalling = False
 
     def format(self) -> None:
@@ -70,7 +71,7 @@ class MappedDisk:
 
     def stall(self) -> str | None:
         if self._faults() - {"full"}:
-            return None  # the table is theirs
+            return None  # another fault is using the device-mapper table
         writes = not mapper.needs_flushes(str(mapper.PATH))
         if not self._stalling:
             delay_ms = 2000 * LONGEST_STALL_S  # twice as long, because this host's clock may run fast
@@ -90,14 +91,14 @@ class MappedDisk:
     def lose_power(self, root: Path) -> None:
         self.release()
         with kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
-            # If the disk is not mounted yet, the shutdown would hit the host's file system.
+            # If the disk is not mounted yet, this would shut down the host's file system.
             if os.fstat(fd).st_dev != self.directory.stat().st_dev:
                 kernel.stop_ext4(fd)
 
     async def released(self) -> None:
-        await asyncio.to_thread(self.release)  # a machine whose PID 1 died has not lost power
+        await asyncio.to_thread(self.release)  # `lose_power` was not called if PID 1 crashed
         await asyncio.to_thread(_await_release)
-        # Only now, so that no process sees the writes of a lying disk disappear.
+        # Writes are discarded only after the unmount, so that no process sees them disappear.
         if self._cache.active:
             await asyncio.to_thread(self._cache.lose, self._sectors)
         await asyncio.to_thread(self._reset)
@@ -116,7 +117,7 @@ class MappedDisk:
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
         """Start a fault; raises NodeError. `root` is the root directory of the running machine."""
         if others := self._faults() - ({fault} & SHARED):
-            raise NodeError(f"a disk with the fault {min(others)!r} can't have {fault!r} at the same time")
+            raise NodeError(f"a disk with the fault {min(others)!r} cannot have {fault!r} at the same time")
         directory = f"{root}{self.directory}"
         active = ActiveFault(fault, amount)
         match fault:
@@ -143,7 +144,7 @@ class MappedDisk:
         active = self._active.pop(key, None)
         if active is None:
             return True
-        self._bites[active.fault] += self._count(active)
+        self._effect_counts[active.fault] += self._count(active)
         if active.watch is not None:
             active.watch.end()
         alone = active.fault not in self._faults()
@@ -154,15 +155,15 @@ class MappedDisk:
         self._apply(f"{root}{self.directory}")
         return alone
 
-    def bites(self) -> dict[str, int]:
+    def effect_counts(self) -> dict[str, int]:
         """Return how often each fault has had an effect. Probes do not count."""
-        counts = Counter(self._bites)
+        counts = Counter(self._effect_counts)
         for active in self._active.values():
             counts[active.fault] += self._count(active)
         return dict(counts)
 
     def probe(self, root: Path) -> dict[str, Any]:
-        """Return the fields of a `DiskProbe`. Leave the disk alone while a flush error is pending."""
+        """Return the fields of a `DiskProbe`. While a flush error is pending, the disk is not accessed."""
         faults = self._faults()
         durable = "lying flush" not in faults
         if "flush error" in faults:
@@ -198,7 +199,7 @@ class MappedDisk:
         own_files.fill(Path(directory), min(self._amounts("full"), default=None))
 
     def _merge_snapshot(self) -> None:
-        """Write the withheld writes of a lying disk to the device."""
+        """Write the data that the fault `lying flush` kept in memory to the device."""
         mapper.exchange(mapper.merging(self._device, self._sectors, self._memory.device))
         end = time.monotonic() + _MERGE_S
         while _snapshot_sectors():
@@ -211,7 +212,7 @@ class MappedDisk:
     def _reset(self) -> None:
         """End all faults. The file system must not be mounted."""
         for active in self._active.values():
-            self._bites[active.fault] += self._count(active)
+            self._effect_counts[active.fault] += self._count(active)
             if active.watch is not None:
                 active.watch.end()
         if "full" in self._faults():
@@ -231,11 +232,11 @@ class MappedDisk:
                 return mapper.flushes(self._device) - active.before
             case "full":
                 return flush_errors.count(errno.ENOSPC, without=(os.getpid(), *_threads()))
-        return active.watch.struck if active.watch is not None else 0
+        return active.watch.failed_flushes if active.watch is not None else 0
 
 
 def flush(directory: Path) -> None:
-    """Write what an unmount would write. A file system that has failed writes nothing."""
+    """Flush the file system as an unmount would. Errors are ignored, because the file system may have failed."""
     with suppress(OSError), kernel.opened(directory, os.O_DIRECTORY) as fd:
         kernel.flush_file_system(fd)
 
@@ -245,14 +246,14 @@ def check() -> str:
     argv = [find("e2fsck"), "-f", "-y", str(mapper.PATH)]
     done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if done.returncode not in (0, 1):
-        raise NodeError(f"e2fsck can't repair the disk: {last_line(done.stderr or done.stdout)}")
+        raise NodeError(f"e2fsck cannot repair the disk: {last_line(done.stderr or done.stdout)}")
     return "e2fsck has corrected errors" if done.returncode else "e2fsck found no error"
 
 
 def unblock() -> None:
-    """Take the disk of a killed agent away, because a process can't die while it waits for a stalled flush.
+    """Make all I/O on a killed agent's disk fail, because a process in a stalled flush cannot be killed.
 
-    A device that delays nothing stays as it is. It may be the host's own, and only have the same name.
+    Only a device with a `delay` target is changed. Any other device with this name may belong to the host.
     """
     if mapper.PATH.exists() and "delay" in mapper.status().split():
         mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))
@@ -273,12 +274,12 @@ def leftovers() -> list[str]:
 
 
 def _loop_device(image: Path, size_mb: int) -> str:
-    """Return a loop device on `image`, which a power cut may have left. The device ends with its last user."""
+    """Return a loop device on `image`, which may already exist. The device is freed when it is last closed."""
     image.parent.mkdir(parents=True, exist_ok=True)
     with image.open("ab") as file:
         file.truncate(size_mb << 20)
     device = call("losetup", "--find", "--show", str(image)).strip()
-    os.open(device, os.O_RDONLY | os.O_CLOEXEC)  # this process is a user until it exits
+    os.open(device, os.O_RDONLY | os.O_CLOEXEC)  # keeps the device alive until this process exits
     call("losetup", "--detach", device)
     return device
 
@@ -292,7 +293,7 @@ def _await_release() -> None:
 
 
 def _snapshot_sectors() -> int:
-    """Return how many sectors of data a lying disk withholds."""
+    """Return how many sectors of data the fault `lying flush` is keeping in memory."""
     kept, metadata = mapper.kept_sectors(mapper.status())
     return kept - metadata
 

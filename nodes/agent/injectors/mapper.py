@@ -1,9 +1,8 @@
-"""A device-mapper device whose table can be replaced while a file system is mounted on it.
+"""Builds device-mapper tables for disk faults, and loads them while the file system stays mounted.
 
 A table has one line for each range: `start length target arguments…`, in sectors of 512 bytes. The targets are
-described in the kernel's Documentation/admin-guide/device-mapper.
-
-A block device in memory, which holds the writes that a faulty disk withholds.
+described in the kernel's Documentation/admin-guide/device-mapper. Some tables divert writes to a `MemoryDevice`,
+so that a power cut can discard them.
 """
 
 import os
@@ -28,7 +27,7 @@ SECTOR = 512
 
 
 class Range(NamedTuple):
-    """Sectors of a device."""
+    """A range of sectors on a device."""
 
     start: int
     length: int
@@ -40,17 +39,17 @@ def linear(device: str, sectors: int) -> str:
 
 
 def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
-    """Return a table that stalls all writes outside the spared range.
+    """Return a table that delays all writes outside the range `spared`.
 
-    A flush of a file waits for its writes, and a power cut meanwhile destroys them. The device's own flush is not
-    delayed, because the writes would survive a power cut during that time.
+    An fsync waits for its writes, and a power cut during the delay discards them. The device's own cache flush is
+    not delayed, because the writes would survive a power cut during such a delay.
     """
     target = f"delay {device} {{start}} 0 {device} {{start}} {delay_ms} {device} {{start}} 0"
     return _around(device, sectors, spared, target)
 
 
 def stalling(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
-    """Return a table that stalls all flushes, and perhaps all `writes`. The next table releases them."""
+    """Return a table that stalls all flushes, and with `writes` also all writes, until another table is loaded."""
     return f"0 {sectors} delay {device} 0 0 {device} 0 {delay_ms if writes else 0} {device} 0 {delay_ms}\n"
 
 
@@ -86,7 +85,7 @@ def kept_sectors(status: str) -> tuple[int, int]:
     """Return the used and metadata sectors from a snapshot's status: `start length target used/all metadata`."""
     fields = status.split()
     if len(fields) < 5 or "/" not in fields[3]:
-        raise RuntimeError(f"the device that keeps writes is broken: {status.strip()}")
+        raise RuntimeError(f"the snapshot device for unflushed writes has failed: {status.strip()}")
     return int(fields[3].split("/")[0]), int(fields[4])
 
 
@@ -120,7 +119,7 @@ def has(target: str) -> bool:
 
 
 def exchange(table: str) -> None:
-    """Replace the table between two writes. Without `--nolockfs`, the file system would flush everything first."""
+    """Replace the table atomically. Without `--nolockfs`, the file system would flush everything first."""
     call("dmsetup", "load", NAME, text=table)
     call("dmsetup", "resume", "--nolockfs", "--noudevsync", NAME)
 
@@ -147,7 +146,7 @@ def flushes(device: str) -> int:
 
 
 def needs_flushes(device: str) -> bool:
-    """Return whether only a flush makes a write durable: the device has a write cache, and no FUA to bypass it."""
+    """Return whether writes are durable only after a flush: the device has a write cache and lacks FUA."""
     return (_attribute(device, "queue/write_cache"), _attribute(device, "queue/fua")) == ("write back", "0")
 
 
@@ -206,7 +205,7 @@ class MemoryDevice:
 
 
 def leftovers() -> list[Path]:
-    """Return all such devices on the host."""
+    """Return the loop devices of all `MemoryDevice` objects that exist on the host."""
     # Matched by file name, because the kernel forgets the directory when the agent's mounts disappear.
     files = {Path(device): Path(file.removesuffix(" (deleted)")) for device, file in loop_devices().items()}
     return sorted(device for device, file in files.items() if file.name == _NAME)

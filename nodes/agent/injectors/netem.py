@@ -1,10 +1,10 @@
 """Delays, drops, duplicates and throttles packets with the kernel's netem.
 
-Packets are redirected through one ifb device for each link. Incoming packets pass that device before the host
-sees them, so TCP can't tell the faults from those of a real network. Outgoing packets are shaped only on links to
-the clients. One shared device would not work: since 2025, kernels refuse a duplicating netem beside another
-netem. The host's own interfaces get only a `clsact` qdisc with the redirecting filters, and keep their own
-queues.
+Packets are redirected through one ifb device for each link. Incoming packets go through that device before the
+host's network stack sees them, so TCP reacts as it would to a real network. Outgoing packets are shaped only on
+links to the clients. Links cannot share a device, because since 2025 the kernel rejects a netem that duplicates
+packets if the device has another netem. The host's own interfaces keep their queues, and get only a `clsact` qdisc
+with the redirecting filters.
 """
 
 import ipaddress
@@ -21,7 +21,7 @@ from nodes.agent.linux.programs import call
 _PREFIX = "acked-way"
 """The ifb devices have this name, followed by a number."""
 _FIRST_FILTER = 1000
-"""The priority of the first redirecting filter. Lower numbers spare the harness's connections."""
+"""The priority of the first redirecting filter. Lower numbers are for filters that exempt SSH connections."""
 _LIMIT = 10_000
 """How many packets a queue holds. netem drops the rest."""
 _COUNTERS = (("sent", "packets"), ("lost", "drops"), ("held", "qlen"))
@@ -43,7 +43,7 @@ def qdisc(faults: Mapping[str, Any]) -> str:
     jitter_us = faults["jitter_ns"] // 1000
     parts = [f"netem limit {_LIMIT}"]
     if delay_us or jitter_us:
-        # netem's jitter goes both ways; ours only adds delay.
+        # netem's jitter is symmetric around the delay, whereas Acked's jitter only adds to it.
         parts.append(f"delay {delay_us + jitter_us // 2}us" + (f" {jitter_us // 2}us" if jitter_us else ""))
     for name in ("loss", "duplicate", "reorder"):
         if faults[name]:
@@ -93,7 +93,7 @@ def _redirect(nic: str, links: Iterable[ShapedLink]) -> Iterator[str]:
 def interfaces_to(everyone: Iterable[str], address: str) -> list[str]:
     """Return the interfaces that may carry packets between `address` and the cluster.
 
-    If two interfaces are in one network, packets for the address of one may arrive on the other.
+    If two interfaces are on the same network, packets for the address of either may arrive on both.
     """
     sources = {address, *map(_source, everyone)}
     return [
@@ -113,7 +113,7 @@ def _source(peer: str) -> str:
 
 
 def why_not(interfaces: Iterable[str]) -> str | None:
-    """Try netem on a temporary device. Return why these interfaces can't be shaped, or None."""
+    """Try netem on a temporary device. Return why these interfaces cannot be shaped, or None."""
     try:
         for nic in interfaces:
             for queue in json.loads(call("tc", "-json", "qdisc", "show", "dev", nic)):

@@ -1,4 +1,4 @@
-"""The files that Acked itself writes on a machine's disk: one fills the disk, and others probe it."""
+"""Writes Acked's own files on a machine's disk: a filler file that makes the disk full, and a probe file."""
 
 import errno
 import os
@@ -54,7 +54,10 @@ def probe(directory: Path) -> dict[str, Any]:
 
 
 class TrialFlush(threading.Thread):
-    """Flushes a nameless file in `directory`. It has its own thread, because stalled flushes could use up a pool."""
+    """Flushes a temporary file in `directory`, to test whether flushes are stalled.
+
+    It has its own thread, because stalled flushes could exhaust a thread pool.
+    """
 
     def __init__(self, directory: Path) -> None:
         super().__init__(name="trial flush", daemon=True)
@@ -62,7 +65,7 @@ class TrialFlush(threading.Thread):
         self.passed = False
 
     def run(self) -> None:
-        """Flush. An error does not count as passing."""
+        """Flush the file, and set `passed` if the flush succeeds."""
         with suppress(OSError), kernel.opened(self._directory, os.O_TMPFILE | os.O_WRONLY) as fd:
             os.fsync(fd)
             self.passed = True

@@ -1,13 +1,11 @@
-"""A volatile write cache in front of a disk: a power cut loses all writes after the last flush.
+"""Emulates a volatile write cache in front of a disk, so that a power cut loses all writes after the last flush.
 
 While the cache is active, dm-snapshot diverts all writes to memory, and dm-log-writes logs them, also in memory.
-After a power cut, the log is replayed on the disk up to its last flush.
+After a power cut, the log is replayed on the disk up to its last flush. That is exactly what a real disk must
+keep, because the log records each flush after all writes that had completed when the flush began.
 
-Reads and replays a log of the kernel's dm-log-writes.
-
-In the log, each flush follows all writes that had completed when it began. So the log up to its last flush is
-what a disk with a write cache must keep. The format is that of drivers/md/dm-log-writes.c: a superblock, and then
-one sector for each entry, followed by the entry's data.
+The log's format is defined in drivers/md/dm-log-writes.c. A superblock comes first. Each entry then takes one
+sector, which is followed by the entry's data.
 """
 
 import struct
@@ -38,7 +36,7 @@ class VolatileCache:
         return bool(self._log.device)
 
     def begin(self, sectors: int) -> None:
-        """Put the cache in front of the disk, between two writes."""
+        """Atomically put the cache in front of the disk."""
         writes, log = self._writes.make(), self._log.make()
         mapper.create(mapper.lying(self._device, sectors, writes), BASE)
         mapper.exchange(mapper.logged(str(mapper.path_of(BASE)), sectors, log))
@@ -72,7 +70,10 @@ _FLUSH, _FUA, _DISCARD, _MARK = 0x1, 0x2, 0x4, 0x8
 
 
 class LoggedWrite(NamedTuple):
-    """A write of `data` at `physical`, a flush, or both. `durable` means that all entries so far are durable."""
+    """A log entry: a write of `data` at the byte offset `physical`, a flush, or both.
+
+    `durable` means that this entry and all earlier entries are durable.
+    """
 
     physical: int
     data: bytes

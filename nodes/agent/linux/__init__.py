@@ -1,5 +1,5 @@
-"""The parts from which a Linux host builds a machine: namespaces, a file system and supervised processes.
+"""Builds a machine on a Linux host from namespaces, a file system and supervised processes.
 
-This package is sent to remote hosts with the agent. It may import only the standard library and the modules
-`draws`, `errors` and `tasks` of the harness.
+This package is uploaded to remote hosts with the agent. It may import only the standard library and the modules
+`errors`, `interpreter`, `randomness` and `tasks` of the harness.
 """

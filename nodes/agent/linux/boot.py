@@ -1,6 +1,7 @@
-"""One boot of a machine, from power-on to power-off: its namespaces, and the control socket to its PID 1.
+"""Boots a machine in new namespaces, and starts processes on it.
 
-Starts processes on a machine with pipes for their output, and runs commands to completion.
+A `Boot` represents the machine from power-on to power-off. It sends requests over a control socket to the
+machine's PID 1 (`nodes.agent.linux.init`), which starts and signals the processes.
 """
 
 import asyncio
@@ -28,12 +29,12 @@ KILLED = -int(signal.SIGKILL)
 _READY_S = 20.0
 _ANSWER_S = 20.0
 _END_S = 20.0
-"""How long processes may survive SIGKILL. They may have to finish a flush first."""
+"""How long a process may take to exit after SIGKILL. It may have to finish a flush first."""
 _MESSAGE_BYTES = 1 << 16
 
 
 class Child(NamedTuple):
-    """A child of the machine's PID 1: its id on the machine, and its exit status (negative: the signal)."""
+    """A child of the machine's PID 1, with its id on the machine and its exit status (negative for a signal)."""
 
     pid: int
     status: asyncio.Future[int]
@@ -105,7 +106,7 @@ class Boot:
             async with asyncio.timeout(_END_S):
                 await self.wait()
         except TimeoutError as error:
-            raise NodeError(f"{self.name}: its processes survive SIGKILL for {_END_S:g} s") from error
+            raise NodeError(f"{self.name}: its processes still run {_END_S:g} s after SIGKILL") from error
 
     async def wait(self) -> None:
         """Wait until PID 1 has exited."""
@@ -114,7 +115,7 @@ class Boot:
 
     def off_error(self) -> NodeError:
         """Return the error for a request that comes after the end of this boot."""
-        return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 died'}")
+        return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 exited'}")
 
     async def _spawn(self, argv: list[str], env: dict[str, str], fds: Sequence[int]) -> Child:
         number = next(self._ids)
@@ -123,7 +124,7 @@ class Boot:
         try:
             reply = await self._request(number, {"argv": argv, "env": env}, fds)
             if "error" in reply:
-                raise NodeError(f"{self.name}: can't start {argv[0]}: {reply['error']}")
+                raise NodeError(f"{self.name}: cannot start {argv[0]}: {reply['error']}")
         except BaseException:
             self._exits.pop(number, None)
             raise
@@ -136,7 +137,7 @@ class Boot:
                 await self._send(json.dumps({"id": number, **request}).encode(), fds)
                 return await reply
         except TimeoutError as error:
-            raise NodeError(f"{self.name}: its PID 1 gives no answer for {_ANSWER_S:g} s") from error
+            raise NodeError(f"{self.name}: its PID 1 did not answer within {_ANSWER_S:g} s") from error
         finally:
             del self._replies[number]
 
@@ -202,7 +203,7 @@ async def start_init(name: str, *, namespaces: Sequence[str], home: Path, log: P
                 env={"PATH": search_path()},
                 start_new_session=True,
             )
-        undo.callback(_kill, unshare)  # PID 1 dies with its parent (--kill-child)
+        undo.callback(_kill, unshare)  # this also kills PID 1 (--kill-child)
         try:
             async with asyncio.timeout(_READY_S):
                 hello = await asyncio.get_running_loop().sock_recv(ours, _MESSAGE_BYTES)
@@ -273,7 +274,7 @@ async def spawn(
 ) -> Child:
     """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
     try:
-        # Unlike a pipe, a memory file needs no task that feeds it.
+        # Unlike a pipe, a memory file does not need a task that writes to it.
         with open(kernel.memory_file() if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
             source.write(stdin)
             source.flush()
@@ -289,8 +290,9 @@ async def run_command(
 ) -> tuple[int, bytes, bytes]:
     """Run a command and return its exit status, standard output and standard error.
 
-    A daemon that the command leaves behind is not waited for, and its later output is dropped. Raises NodeError
-    if the command can't start, if the machine loses power, or after `timeout_s`, which kills its process group.
+    If the command starts a daemon, this does not wait for the daemon and discards its later output. Raises
+    NodeError if the command cannot start, if the machine loses power, or if `timeout_s` expires. A timeout kills
+    the command's process group.
     """
     stdout, stderr = bytearray(), bytearray()
     with closing(OutputPipe(stdout.extend)) as out, closing(OutputPipe(stderr.extend)) as err:
@@ -307,13 +309,13 @@ async def run_command(
         detail = f"; its last output: {line}" if (line := last_line(bytes(stderr))) else ""
         raise NodeError(f"{boot.name}: {_shorten(argv)} took more than {timeout_s:g} s{detail}")
     if not boot.running:
-        how = "lost its power" if boot.ending else "is gone: its PID 1 died"
+        how = "lost its power" if boot.ending else "is gone: its PID 1 exited"
         raise NodeError(f"{boot.name} {how} during {_shorten(argv)}")
     return child.status.result(), bytes(stdout), bytes(stderr)
 
 
 async def run_setup(boot: Boot, *argv: str, failure: str, stdin: str = "") -> bytes:
-    """Run a step of a machine's set-up and return its output; raises NodeError with `failure` if it fails."""
+    """Run a setup command and return its output. If it fails, raise NodeError with the text `failure`."""
     status, stdout, stderr = await run_command(boot, argv, stdin=stdin.encode(), timeout_s=_SETUP_S, env={})
     if status != 0:
         raise NodeError(f"{boot.name} {failure}: {stderr.decode(errors='replace').strip()}")

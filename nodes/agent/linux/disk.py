@@ -1,14 +1,13 @@
-"""The disks of machines: a real file system that can lose power, or a plain directory.
+"""The data disk of a machine: either a real file system that can lose power, or a plain directory.
 
 `Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
 page cache and journal, so O_DSYNC, renames and the fsync of directories behave exactly as on hardware. It needs
 root. An ordinary user gets a `DirectoryDisk`, which can be wiped but never loses unflushed data.
 
-Lets some unflushed writes survive a power cut, torn at sector boundaries and in any order.
-
-A kernel writes dirty pages back whenever it likes, and a disk persists them sector by sector. To imitate that,
-`unflushed` finds the sectors that differ between page cache and disk, just before the power cut. After the cut,
-`write` puts some of them on the disk. Data without allocated blocks is always lost, and so are unflushed names.
+On real hardware, some unflushed sectors survive a power cut, because the kernel may write dirty pages at any time.
+To imitate such torn writes, `unflushed` finds the sectors that differ between the page cache and the disk just
+before the power cut, and `write` puts a random subset on the disk afterwards. Data without allocated blocks is
+always lost, and so are unflushed directory entries.
 """
 
 import asyncio
@@ -50,7 +49,7 @@ class DataDisk(Protocol):
         """Drop all unflushed data. `root` is the root directory of the running machine."""
 
     async def released(self) -> None:
-        """Wait until the kernel has released the disk, after the machine went off."""
+        """Wait until the kernel has released the disk. Call this after the machine was switched off."""
 
     def identity(self) -> str:
         """Read an identifier from the disk that changes with each `format`."""
@@ -68,7 +67,7 @@ class WatchingDisk(Protocol):
 
 
 LONGEST_STALL_S = 300
-"""A disk may let a flush pass that it has stalled for longer, so that nothing hangs forever."""
+"""A disk may complete a flush that it has stalled for longer than this, so that nothing hangs forever."""
 
 
 @runtime_checkable
@@ -76,7 +75,10 @@ class StallingDisk(Protocol):
     """A `DataDisk` that can keep flushes from finishing. A power cut ends the stall. The methods may block."""
 
     def stall(self) -> str | None:
-        """Stall all flushes. Return a sentence about what else waits, or None if another fault is in the way."""
+        """Stall all flushes.
+
+        Return a sentence about any other I/O that is stalled too, or None if another fault prevents the stall.
+        """
 
     def release(self) -> None:
         """Let the flushes finish. Idempotent."""
@@ -85,14 +87,14 @@ class StallingDisk(Protocol):
 class Ext4Disk:
     """A `DataDisk` in an image file in `directory`, mounted on `directory/disk`.
 
-    With `draws`, some unflushed sectors may survive a power cut (`nodes.agent.linux.disk`). Only the used part of
+    If the random source `draws` is given, some unflushed sectors may survive a power cut. Only the used part of
     `size_mb` takes space on the host.
     """
 
     def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
         self.directory = directory / "disk"
         # The kernel identifies images by path, and containers that share a kernel may use the same directory name.
-        # So a new image gets a unique name. After a power cut of the host, the next agent finds the old one.
+        # A new image therefore gets a unique name. After a power cut of the host, the next agent reuses the image.
         self.image = next(directory.glob("disk-*.img"), directory / f"disk-{uuid.uuid4().hex[:8]}.img")
         self._backing = self.image
         """The file under the loop device."""
@@ -124,7 +126,7 @@ class Ext4Disk:
         with kernel.opened(mounted, os.O_DIRECTORY) as fd:
             device = os.fstat(fd).st_dev
             if device == self.directory.stat().st_dev:
-                return  # not mounted yet: the shutdown would hit the host's file system
+                return  # not mounted yet, so this would shut down the host's file system
             backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
             if backing != str(self._backing):
                 raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
@@ -182,7 +184,7 @@ class DirectoryDisk:
         return f"directory {self.directory.stat().st_ino} {self._birth.read_text()}"
 
     def raw(self) -> AbstractContextManager[BlockDevice]:
-        raise NodeError(f"{self.directory} is a plain directory, so its blocks can't be changed")
+        raise NodeError(f"{self.directory} is a plain directory, so its blocks cannot be changed")
 
 
 def make_ext4(device: Path, *, zeroed: bool) -> None:
@@ -194,8 +196,8 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
 def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") -> str:
     """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
 
-    They also remove the `FILLER`, because a power cut ends all faults of the disk. If the mount fails, they print
-    one line: mount's words and the `fix`.
+    The commands also remove the `FILLER`, because a power cut ends all disk faults. If the mount fails, they print
+    one line with the error of mount(8) and the advice `fix`.
     """
     source, target = shlex.quote(str(device)), shlex.quote(str(directory))
     return (
@@ -209,7 +211,7 @@ def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") ->
 def why_no_ext4(directory: Path) -> str | None:
     """Try to mount an Ext4Disk below `directory`; return why that fails, or None. Blocks for about 20 ms."""
     if files.why_not() is not None:
-        return f"a machine without privileges can't mount a file system: {files.way_to_privileges()}"
+        return f"a machine without privileges cannot mount a file system: {files.privilege_advice()}"
     if not Path("/dev/loop-control").exists():
         return "there is no /dev/loop-control: load the module loop (in a container: --privileged)"
     disk = Ext4Disk(directory / "trial", size_mb=32)
@@ -219,14 +221,14 @@ def why_no_ext4(directory: Path) -> str | None:
     except (AckedError, OSError) as error:
         return str(error)
     except RuntimeError as error:
-        return f"loop devices don't work here ({error}): allow them, and load the modules loop and ext4"
+        return f"loop devices do not work here ({error}): allow them, and load the modules loop and ext4"
     finally:
         shutil.rmtree(directory / "trial", ignore_errors=True)
     return None
 
 
 def _dev_is_complete() -> bool:
-    """Return whether /dev is the kernel's own file system of devices."""
+    """Return whether /dev is a devtmpfs, which contains all devices that the kernel creates."""
     mounts = [line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines()]
     return [kind for _, target, kind, *_ in mounts if target == b"/dev"][-1:] == [b"devtmpfs"]
 
@@ -270,7 +272,10 @@ def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
 
 
 def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
-    """Draw the surviving sectors: none in a third of the cuts, otherwise a prefix or any subset of each file."""
+    """Randomly choose the sectors that survive a power cut.
+
+    With probability 1/3, none survive. Otherwise each file keeps either a prefix or any subset of its sectors.
+    """
     if not draws.below(3):
         return []
     kept: list[Sector] = []

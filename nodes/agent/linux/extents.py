@@ -1,9 +1,8 @@
-"""Locates the blocks of a file on its disk (FIEMAP), and accesses them beneath the file system.
+"""Locates the blocks of a file on its disk (FIEMAP), and flips bits in them to inject bit rot.
 
-Flips bits of durable data directly on the disk, beneath the file system.
-
-After each flip, the clean pages of the file are dropped from the page cache, so that readers see the damage.
-Dirty pages stay and later overwrite the damage, as on a real disk.
+The blocks are accessed directly, bypassing the file system. After each flip, the file's clean pages are dropped
+from the page cache, so that readers see the damage. Dirty pages stay and later overwrite the damage, as they would
+on a real disk.
 """
 
 import errno
@@ -31,7 +30,7 @@ _NOT_ON_DISK = 0x2 | 0x4 | 0x8 | 0x200 | 0x400
 """Flags of extents without a place on the disk: unknown, delayed, encoded, inline, tail."""
 _UNWRITTEN = 0x800
 _OWN_PREFIX = ".acked-"
-"""Marks the files that Acked itself puts on a disk."""
+"""The prefix of the names of files that Acked itself puts on a disk."""
 
 
 class FileBlock(NamedTuple):
@@ -70,7 +69,7 @@ class BlockDevice:
 def files(directory: Path) -> list[Path]:
     """Return all regular files of the system under test below a directory, on the directory's own file system.
 
-    A stopped FUSE server would never answer, so nothing is asked about a mount point.
+    Mount points are skipped without being accessed, because a paused FUSE server would never answer.
     """
     found, todo = [], [directory]
     while todo:
@@ -106,7 +105,7 @@ def allocated(directory: Path) -> list[tuple[int, int, int]]:
 
 
 def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the offset in the file, the offset on the disk and the length of each extent `without` these flags."""
+    """Yield the file offset, disk offset and length of each extent that has none of the flags in `without`."""
     begin, over = 0, False
     while not over:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
@@ -133,11 +132,11 @@ class _Piece(NamedTuple):
 
 
 def rot(directory: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
-    """Flip bits in the files below `directory`, and return how many flips the files show. Blocks.
+    """Flip bits in the files below `directory`, and return how many flips are visible to readers. Blocks.
 
-    `below(n)` draws a number below n. Every durable bit is equally likely. A flip that no file shows, for example
-    because a log was compacted meanwhile, is drawn again. So 0 means that nothing is durable. Raises OSError if
-    the files change too fast.
+    `below(n)` returns a random number below n. Every durable bit is equally likely. A flip that is not visible,
+    for example because a log was compacted meanwhile, is retried elsewhere. A result of 0 therefore means that
+    there is no durable data. Raises OSError if the files change too fast.
     """
     flipped = 0
     for _ in range(_ATTEMPTS):
@@ -165,7 +164,7 @@ def _pieces(path: Path, disk: BlockDevice) -> list[_Piece]:
 
 
 def _flip(pieces: list[_Piece], disk: BlockDevice, below: Callable[[int], int]) -> bool:
-    """Flip a random bit, and return whether a file shows it. If none does, the disk is unchanged."""
+    """Flip a random bit, and return whether the flip is visible in a file. If not, the disk is left unchanged."""
     at, bit = below(sum(piece.used for piece in pieces)), 1 << below(8)
     for piece in pieces:
         if at < piece.used:

@@ -1,14 +1,13 @@
 """Reads and writes the files of a machine from outside, through the root directory of its PID 1.
 
 The system under test may change these files at any time, and is not trusted. Symbolic links in a requested path
-resolve as they do on the machine, so they never lead out of it. Links below a requested directory are never
-followed.
+resolve as they do on the machine, so they never lead outside the machine. Links below a requested directory are
+never followed.
 
-Makes a machine's disk reachable for servers that drop root (`harness.api.machine.UserDirectories`).
-
-Such a server can't enter the agent's directory, and often not the run's directory either. So the disk is also
-mounted on MOUNT_POINT, inside the machine only. Every user can pass through that directory, but only root can
-list it. On a remote host, the directory for the system's software is mounted on SOFTWARE_POINT in the same way.
+This module also supports servers that run as a user other than root (`harness.api.machine.UserDirectories`). Such
+a server cannot enter the agent's directory, and often not the run's directory either. The disk is therefore also
+mounted on MOUNT_POINT inside the machine. Every user can traverse that directory, but only root can list it. On a
+remote host, the directory for the system's software is mounted on SOFTWARE_POINT in the same way.
 """
 
 import asyncio
@@ -46,12 +45,12 @@ class MachineFiles:
     async def put(self, source: str, remote: str) -> None:
         """Copy a file of the host to the machine, with its permissions. A failed copy changes nothing.
 
-        The copy and any new directories are flushed, so that a later power cut does not take them.
+        The copy and any new directories are flushed, so that they survive a later power cut.
         """
         await self._in_thread(_put, remote, source)
 
     async def flush(self, remote: str, *, file_system: bool) -> None:
-        """Flush a file or a directory, or the file system that holds it."""
+        """Flush a file or a directory, or with `file_system` the whole file system that contains it."""
         how = kernel.flush_file_system if file_system else os.fsync
         await self._in_thread(_flush, remote, how, doing="flushing")
 
@@ -176,18 +175,18 @@ chown -- "$1:" "$directory.new"
 mv -T "$directory.new" "$directory"
 echo new
 """
-"""A shell script that creates the directory of the user in its first argument. It prints only if it did so."""
+"""A shell script that creates a directory for the user $1. It prints a line only if the directory is new."""
 
 
 def why_not() -> str | None:
-    """Return why the machines of this process can't have other users, or None."""
+    """Return why the machines of this process cannot have other users, or None."""
     if os.geteuid() != 0 or Path("/proc/self/uid_map").read_text().split()[2] != str(2**32 - 1):
-        return f"a machine without privileges has no other users: {way_to_privileges()}"
+        return f"a machine without privileges has no other users: {privilege_advice()}"
     return None
 
 
-def way_to_privileges() -> str:
-    """Return what the person who started this process can do to get all of root's rights."""
+def privilege_advice() -> str:
+    """Return advice on how to run this process with full root privileges."""
     inside, outside, *count = Path("/proc/self/uid_map").read_text().split()
     was_root = os.geteuid() == 0 and (inside == outside or count != ["1"])
     return "start the container with --privileged" if was_root else "run as root"

@@ -1,4 +1,4 @@
-"""The power switch of a machine: boots its namespaces with a disk and a network cable, and takes them down."""
+"""Switches a machine on and off, by creating and removing its namespaces, disk mount and network connection."""
 
 import asyncio
 import os
@@ -27,18 +27,18 @@ class Cable(Protocol):
         """Drop all traffic from now on. Idempotent, and allowed before `plug`."""
 
     async def remove(self) -> None:
-        """Silence for good the connections that an ended boot left in the kernel. Idempotent."""
+        """Permanently block the connections that the previous boot left in the kernel. Idempotent."""
 
 
 class Hardware:
     """A machine that can be switched on and off. It starts off, with an unformatted disk.
 
     Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `namespaces` are further
-    options of unshare(1), and `mounts` are further shell commands for each boot. If PID 1 dies unexpectedly, the
+    options of unshare(1), and `mounts` are further shell commands for each boot. If PID 1 exits unexpectedly, the
     machine counts as off, and `on_loss` receives the last line that PID 1 printed.
 
     Changes of state run one at a time, and finish even if the caller is cancelled. Only an error can leave the
-    machine half on. `switch_off` and `switch_on` recover from that state.
+    machine partly started, and both `switch_off` and `switch_on` recover from that state.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class Hardware:
         await self._change(self._install)
 
     async def replace_disk(self) -> None:
-        """Format the disk, and restart the machine if it was on. After an error, a second call finishes that."""
+        """Format the disk, and restart the machine if it was on. After an error, call this again to finish."""
         await self._change(self._replace_disk)
 
     async def switch_on(self) -> None:
@@ -95,8 +95,9 @@ class Hardware:
     async def switch_off(self) -> None:
         """Cut the power, unless the machine is off, and wait until the kernel has released everything.
 
-        First all processes stop. Then the disk drops unflushed data, the network goes silent, and the processes
-        end. If the network went first, the processes would have time to flush everything they had received.
+        The order matters. All processes are stopped, the disk drops unflushed data, the network is disconnected,
+        and then the processes are killed. If the network were disconnected first, the processes would have time to
+        flush everything that they had received.
         """
         await self._change(self._stay_off)
 
@@ -129,7 +130,7 @@ class Hardware:
     async def _switch_on(self) -> None:
         if self.boot is not None:
             return
-        await self._switch_off()  # a failed boot may have left something
+        await self._switch_off()  # clean up after a failed boot
         home = self._disk.directory
         boot = self._boot = await start_init(self.name, namespaces=self._namespaces, home=home, log=self._log)
         script = "\n".join([*self._mounts, self._disk.mount_script(), files.mount_script(home)])
@@ -145,7 +146,7 @@ class Hardware:
         await boot.wait()
         if not boot.ending:
             line = last_line(self._log.read_bytes())
-            self._on_loss("" if line.startswith("unshare: ") else line)  # unshare does not know the cause
+            self._on_loss("" if line.startswith("unshare: ") else line)  # unshare's message names no cause
 
     async def _switch_off(self) -> None:
         boot, cable, failure = self._boot, self._cable, None
@@ -154,7 +155,9 @@ class Hardware:
         self._on = False
         try:
             await boot.signal(-1, signal.SIGSTOP)  # in a real power cut, no process sees its disk fail
-        except NodeError:  # PID 1 is dead or hangs, so at least keep the processes from reporting the failure
+        except (
+            NodeError
+        ):  # PID 1 has crashed or hangs, so at least keep disk errors from reaching the network
             if cable:
                 await cable.pull()
         try:

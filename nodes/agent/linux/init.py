@@ -1,8 +1,8 @@
 """PID 1 of a machine: starts processes on request, reaps orphans, and reports the exit of each child.
 
-Runs as `python -I -S init.py CONTROL_FD [HOSTNAME]` in new namespaces, so it imports only the standard library.
-PID 1 starts the processes itself, so that none has a helper outside the machine that would escape a kill or a
-pause. PID 1 also sends the signals, because kill(-1) spares it.
+It runs as `python -I -S init.py CONTROL_FD [HOSTNAME]` in new namespaces, so it imports only the standard library.
+PID 1 starts the processes itself, because a helper process outside the machine would escape a kill or a pause.
+PID 1 also sends the signals, because kill(-1) does not affect PID 1.
 
 The control socket preserves message boundaries. Each request is one JSON object:
 
@@ -10,8 +10,8 @@ The control socket preserves message boundaries. Each request is one JSON object
                                                    and later {"id", "exit"}
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
 
-Process ids are those on the machine. Only the first message, {"init"}, has the host's id of this process. The
-machine ends when the control socket closes.
+Process ids are those of the machine's PID namespace. The exception is the first message, {"init"}, which contains
+the host's id of this process. The machine shuts down when the control socket closes.
 """
 
 import json
@@ -103,7 +103,7 @@ def main(control_fd: int, hostname: str = "") -> None:
     if hostname:
         socket.sethostname(hostname)
     os.chdir("/")
-    os.umask(0o022)  # not the caller's: a server that gives up root must read what its set-up wrote
+    os.umask(0o022)  # a server that drops root must be able to read the files that its setup wrote
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
     init = Init(control)

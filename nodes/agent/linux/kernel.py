@@ -1,6 +1,6 @@
-"""System calls for which some Pythons have no function. Each wrapper raises OSError when the call fails.
+"""Wrappers for Linux system calls that some builds of Python lack. Each wrapper raises OSError if the call fails.
 
-A Python has only the functions that the C library of its build host had. So conda-forge's lacks several.
+A Python build has only the functions that the C library of its build host had. conda-forge's build lacks several.
 """
 
 import ctypes
@@ -67,7 +67,7 @@ def opened(path: Path, flags: int = os.O_RDONLY) -> Iterator[int]:
 
 
 def is_mount_point(path: Path) -> bool:
-    """Return whether something is mounted on a path. The mounted file system is not asked, so it may hang."""
+    """Return whether a path is a mount point. This does not access the mounted file system, which may hang."""
     with opened(path.parent, os.O_PATH) as parent:
         try:
             os.close(_open_path(parent, path.name, _RESOLVE_NO_XDEV))
@@ -94,7 +94,7 @@ def _open_path(root: int, path: str, resolve: int) -> int:
 
 
 def open_process(pid: int) -> int:
-    """Return a descriptor of a process. Unlike the id, it never comes to mean another process."""
+    """Return a pidfd for a process. Unlike a process id, it is never reused for another process."""
     return _check(_libc.syscall(*map(ctypes.c_long, (_PIDFD_OPEN, pid, 0))), "pidfd_open")
 
 

@@ -1,4 +1,4 @@
-"""Tests a network link with a TCP connect, independently of the code that cuts links."""
+"""Tests a network link with a TCP connect, independently of the code that creates partitions."""
 
 import asyncio
 import errno
@@ -23,8 +23,8 @@ async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
 async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
     """Return the error number of a connect, or 0.
 
-    The final state of the socket decides. The order of events can't, because a late event loop sees the answer and
-    the timeout at the same moment.
+    The result is based on the final state of the socket and not on the order of events, because a delayed event
+    loop sees the answer and the timeout at the same moment.
     """
     with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setblocking(False)
@@ -51,8 +51,8 @@ async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:
 def _socket_in(netns: int | None, family: socket.AddressFamily) -> socket.socket:
     if netns is None:
         return socket.socket(family)
-    # A socket stays in the namespace where it was created. A thread enters that namespace and ends there, so no
-    # mistake can leave the harness in the wrong one. This blocks the event loop for about 0.1 ms.
+    # A socket stays in the namespace where it was created. A temporary thread enters that namespace, so that an
+    # error cannot leave the harness in the wrong namespace. This blocks the event loop for about 0.1 ms.
 
     def create() -> socket.socket:
         kernel.setns(netns, kernel.CLONE_NEWNET)

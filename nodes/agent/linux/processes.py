@@ -1,9 +1,9 @@
-"""The processes of a machine: started, supervised, killed and paused.
+"""Starts, supervises, kills and pauses the processes of a machine.
 
-Supervised processes are known by a number that the harness chooses. They cause two kinds of events:
+The harness identifies each supervised process by a number of its choice, and receives two kinds of events:
 
-    {"event": "output", "process", "stream", "data"}        stream is 0 or 1 (stderr); no data: the stream ended
-    {"event": "exit", "process", "status", "unexpected"}    unexpected: the process died, and nobody had killed it
+    {"event": "output", "process", "stream", "data"}        stream 0 is stdout, 1 is stderr; empty data is EOF
+    {"event": "exit", "process", "status", "unexpected"}    unexpected is true if Acked did not cause the exit
 """
 
 import asyncio
@@ -23,13 +23,13 @@ Emit = Callable[[dict[str, Any]], None]
 """Sends an event to the harness. Must not block or raise."""
 
 _SETTLE_S = 20.0
-"""How long processes may take to die or to stop. They may have to finish a flush first."""
+"""How long processes may take to exit or to stop. They may have to finish a flush first."""
 _PAUSE_ROUND_S = 0.5
 
 
 @dataclass(slots=True)
 class _Supervised:
-    """A supervised process. The flags say which exits are expected: one by SIGKILL, or any."""
+    """A supervised process. `expect_kill` marks an exit by SIGKILL as expected, and `expect_exit` any exit."""
 
     boot: Boot
     pid: int
@@ -102,7 +102,7 @@ class Supervisor:
 
         async def kill_all() -> None:
             await boot.signal(-1, signal.SIGKILL)
-            victims.update(self._states())  # processes that were forked since the first look
+            victims.update(self._states())  # processes that were forked since the first scan
             await self._wait_until_gone(victims)
 
         self.expect_kill()
@@ -110,7 +110,11 @@ class Supervisor:
         return sorted(victims)
 
     async def find(self, name: str, *, kill: bool) -> list[int]:
-        """Return the process started as `name`, or those with `name` in their command line; `kill` ends them."""
+        """Return the ids of the processes that match `name`, and kill them if `kill` is set.
+
+        If a supervised process has this name, only that process matches. Otherwise, all processes match whose
+        command line contains `name`.
+        """
         if (boot := self._hardware.boot) is None:
             return []
         found = self._named(boot, name)
@@ -127,7 +131,7 @@ class Supervisor:
         return sorted(found)
 
     async def terminate(self, name: str, number: int) -> None:
-        """Signal the processes that `find` returns, or all without a `name`, and expect them to exit."""
+        """Signal the processes that match `name` (see `find`), or all if it is empty, and expect them to exit."""
         if (boot := self._hardware.boot) is None:
             return
         pids = list(self._named(boot, name).values()) if name else [-1]
@@ -137,7 +141,7 @@ class Supervisor:
             await boot.signal(pid, number)
 
     def expect_kill(self) -> None:
-        """Note that the running processes are about to be killed, so that a SIGKILL is no unexpected exit."""
+        """Mark the running processes as about to be killed, so that their exits are not reported as unexpected."""
         for process in self._running.values():
             process.expect_kill = True
 
@@ -161,7 +165,7 @@ class Supervisor:
                 if procfs.all_stopped(self._states()):
                     return
                 await asyncio.sleep(0.001)
-            await self.resume()  # a parent in vfork can't stop until its child continues
+            await self.resume()  # a parent in vfork cannot stop until its child continues
             if time.monotonic() > deadline:
                 raise NodeError(f"{boot.name}: processes could not be stopped: {self._states()}")
 
@@ -184,13 +188,13 @@ class Supervisor:
         return bool(states) and procfs.all_stopped(states)
 
     async def _await_requested_exits(self) -> None:
-        """A process leaves /proc before its exit is reported. Until then, it could not be started again."""
+        """Wait for the exit events of processes that have left /proc, so that they can be started again."""
         for name, process in list(self._by_name.items()):
             if process.expect_exit and not process.exited.is_set() and not self._named(process.boot, name):
                 await process.exited.wait()
 
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
-        """Return the processes that `find` describes: their ids on the machine, by those on the host."""
+        """Return the processes that match `name`, as a mapping from ids on the host to ids on the machine."""
         depth = len(procfs.identity(boot.pid)[0]) - 1
         started, found = self._by_name.get(name), {}
         for pid in self._states():
@@ -207,7 +211,7 @@ class Supervisor:
         deadline = time.monotonic() + _SETTLE_S
         while not (states := self._states()).keys().isdisjoint(victims):
             if time.monotonic() > deadline:
-                raise NodeError(f"{self._hardware.name}: {states} survive SIGKILL for {_SETTLE_S:g} s")
+                raise NodeError(f"{self._hardware.name}: {states} still run {_SETTLE_S:g} s after SIGKILL")
             await asyncio.sleep(0.001)
 
     def _on_output(self, number: int, stream: int, data: bytes) -> None:

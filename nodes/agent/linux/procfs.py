@@ -1,4 +1,4 @@
-"""Reads the state of a machine's processes from /proc. All evidence about processes comes from here."""
+"""Reads the state of a machine's processes from /proc, which is the evidence that a kill or a pause worked."""
 
 import os
 from contextlib import suppress
@@ -10,7 +10,7 @@ _GONE = frozenset("ZXx")
 """States of threads that will never run again (zombie, dead)."""
 _STOPPED = frozenset("Tt")
 _IN_FUSE = "F"
-"""Our name for the state of a thread that has got a signal, and must still wait for a FUSE server."""
+"""Acked's own state code for a thread that has received a signal but is still waiting for a FUSE server."""
 _FLUSH_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}
 """The numbers of fsync and fdatasync."""
 
@@ -31,9 +31,10 @@ def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
 
 
 def all_stopped(states: dict[int, frozenset[str]]) -> bool:
-    """Return whether every thread of these processes is stopped, or held in the kernel by a stopped FUSE server.
+    """Return whether every thread of these processes is stopped, or blocked by a paused FUSE server.
 
-    Other threads may wait for the locks of one that FUSE holds. All of them stop as soon as they are released.
+    If a thread is blocked in FUSE, threads in state D count as stopped too, because they may be waiting for its
+    locks. All such threads stop as soon as they are unblocked.
     """
     held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
     return all(of_one <= _STOPPED | held for of_one in states.values())
@@ -51,7 +52,7 @@ def identity(pid: int) -> tuple[tuple[int, ...], str]:
 
 
 def direct_flush(init: int) -> int | None:
-    """Return the inode of a file, opened with O_DIRECT, for whose flush a thread waits on the machine of `init`.
+    """Return the inode of an O_DIRECT file that is being flushed on the machine whose PID 1 is `init`, or None.
 
     This neither opens the file nor reads from its disk.
     """
@@ -88,7 +89,7 @@ def _thread_states(pid: str) -> frozenset[str]:
     states = set()
     try:
         for thread in Path(f"/proc/{pid}/task").iterdir():
-            # The name, in parentheses, may hold anything; the state is the first letter after it.
+            # The name, in parentheses, may contain any character. The state is the first letter after it.
             stat = (thread / "stat").read_text(errors="replace")
             state = stat[stat.rindex(")") + 2]
             states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)

@@ -47,7 +47,7 @@ def call(*argv: str, text: str = "", path: str = "") -> str:
 async def feed(text: str, program: str, *arguments: str) -> str:
     """Run a program with `text` as its input, and return its output.
 
-    A failure raises HarnessError, because the harness wrote the text.
+    A failure raises HarnessError, because the harness generated the input.
     """
     # No pipe for empty input: the program may exit before anything is written.
     stdin = subprocess.PIPE if text else subprocess.DEVNULL

@@ -1,4 +1,4 @@
-"""The backend `local`: real processes, each machine a set of Linux namespaces joined by a bridge."""
+"""The backend `local`, which runs real processes on this host. Each machine is a set of Linux namespaces."""
 
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 

@@ -1,4 +1,4 @@
-"""A cluster of local machines, and the bridge that connects them."""
+"""The entry point of the backend `local`: checks the host's requirements, and creates a cluster of machines."""
 
 import json
 import resource
@@ -30,7 +30,7 @@ from nodes.backends.local.shaper import BridgeShaper
 from nodes.source_code import OWN_CODE
 
 ELSEWHERE: Mapping[str, Elsewhere] = {
-    ResetsConnections.__name__: Elsewhere("the network of local machines can't reset connections", ["sim"]),
+    ResetsConnections.__name__: Elsewhere("the network of local machines cannot reset connections", ["sim"]),
     Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
 }
 """The capabilities that only other backends have, and why."""
@@ -47,7 +47,7 @@ class LocalBackend(Backend):
 
     @staticmethod
     def enter() -> None:
-        """Check what the machines need, and move into new namespaces (`enter.enter`). Raises MissingError."""
+        """Check the requirements, and move into new namespaces (`namespaces.enter`). Raises MissingError."""
         require(_requirements())
         namespaces.enter()
 
@@ -60,10 +60,10 @@ class LocalBackend(Backend):
 
     @staticmethod
     def probe_host(directory: Path) -> list[Check]:
-        """Check what the machines need, and then try three in another process. Takes about a second."""
+        """Check the host's requirements, and then start three machines in a subprocess. Takes about a second."""
         checks = list(_requirements())
         if not all(check.ok for check in checks if check.needed):
-            return [*checks, Check("machines", False, "not tried: mend what is missing first")]
+            return [*checks, Check("machines", False, "not tried: fix what is missing first")]
         return [*checks, *_self_check(directory)]
 
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -74,7 +74,8 @@ class LocalCluster(BridgeShaper):
     """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
 
     Call `LocalBackend.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
-    root, the disks are plain directories, and `missing` says so. A process can have only one cluster up at a time.
+    root, the disks are plain directories, and `missing` lists the capabilities that are therefore unavailable. A
+    process can run only one cluster at a time.
     """
 
     backend = "local"
@@ -84,7 +85,9 @@ class LocalCluster(BridgeShaper):
         if not namespaces.entered():
             raise HarnessError("LocalBackend.enter() must be called before a cluster is made")
         if len(config.names) > network.MAX_MACHINES or CLIENTS in config.names:
-            raise UsageError(f"a cluster has up to {network.MAX_MACHINES} machines, none called {CLIENTS!r}")
+            raise UsageError(
+                f"a cluster can have at most {network.MAX_MACHINES} machines, and none may be called {CLIENTS!r}"
+            )
         LocalBackend.refuse_directory(config.directory)
         super().__init__(network.ports(config.names), config.seed)
         self._ip = config.ip
@@ -139,7 +142,7 @@ class LocalCluster(BridgeShaper):
 
 
 def _requirements() -> Iterator[Check]:
-    """Check everything that needs no trial."""
+    """Check the requirements that can be verified without starting a machine."""
     for program in (*_NEEDED, "mkfs.ext4"):
         yield _check_place(program, partial(find, program), needed=program in _NEEDED)
     yield _check_place("TMPDIR", temporary_directory)
@@ -165,7 +168,7 @@ def _check_place(what: str, look: Callable[[], str], *, needed: bool = True) -> 
 
 def _why_unseen(path: Path | str) -> str | None:
     hiding = host.find_hiding_directory(path)
-    return f"{path} can't be seen on the machines, which have their own {hiding}" if hiding else None
+    return f"{path} is not visible on the machines, which have their own {hiding}" if hiding else None
 
 
 def _self_check(directory: Path) -> list[Check]:

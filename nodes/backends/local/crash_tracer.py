@@ -1,15 +1,15 @@
-"""A small tracer that holds processes at a chosen step of their work.
+"""A program that uses ptrace(2) to freeze processes at a crash point, such as just before a flush.
 
-    python -I -S trap.py POINT COUNT NODES CLIENTS PID...
+    python -I -S crash_tracer.py POINT COUNT NODES CLIENTS PID...
 
-NODES and CLIENTS are comma-separated addresses. The tracer attaches to all threads, prints `set`, and inspects
-every system call (see ptrace(2)). When a thread is about to take the step POINT for the COUNTth time, the tracer
-prints `sprung`, and lets no thread enter or leave a system call any more. It catches the step `flushed` before
-the call returns. If the tracer exits for any reason, the surviving processes continue.
+NODES and CLIENTS are comma-separated addresses. The tracer attaches to all threads, prints `attached`, and
+inspects every system call. When the threads reach POINT for the COUNTth time, the tracer prints `frozen` and
+keeps every thread from entering or leaving a system call. The point `flushed` is reached after a flush has
+completed but before its system call returns. If the tracer exits for any reason, the remaining processes
+continue.
 
-The caller ends the processes. A kill from here would close their connections, which a power cut must not do.
-
-This is a separate program, because a single thread must do all the tracing and wait for nothing else.
+The caller kills the processes. If the tracer killed them, their connections would be closed, which must not happen
+in a power cut. The tracer is a separate program because one thread must do all the tracing and nothing else.
 """
 
 import ctypes
@@ -71,7 +71,7 @@ def _ptrace(request: int, thread: int, address: int = 0, data: int = 0) -> bool:
     raise OSError(code, f"ptrace: {os.strerror(code)}")
 
 
-class Trap:
+class CrashTracer:
     """Traces the processes `pids` until they reach `point` for the `count`th time."""
 
     def __init__(
@@ -86,8 +86,8 @@ class Trap:
         self._pids = pids
         self._entered: dict[int, int] = {}
 
-    def set(self) -> None:
-        """Attach to all threads, including those that start meanwhile."""
+    def attach(self) -> None:
+        """Attach to all threads, including those that start while the tracer is attaching."""
         seized: set[int] = set()
         while fresh := {thread for pid in self._pids for thread in _threads(pid)} - seized:
             for thread in fresh:
@@ -158,7 +158,7 @@ class Trap:
 
 
 def _mode_and_inode(path: str) -> tuple[int, int]:
-    """Return what the kernel knows of a file. A plain `stat` could ask a FUSE server that this tracer holds."""
+    """Return a file's cached mode and inode. A plain `stat` could wait for a FUSE server that is being traced."""
     found = ctypes.create_string_buffer(_STATX.size)
     if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, found):
         raise OSError(ctypes.get_errno(), "statx")
@@ -187,17 +187,17 @@ def _threads(pid: int) -> list[int]:
 
 
 def main(point: str, count: str, nodes: str, clients: str, *pids: str) -> None:
-    """Set a trap, and wait."""
-    trap = Trap(
+    """Trace the processes until they reach the crash point, and keep them frozen until they are killed."""
+    tracer = CrashTracer(
         point, int(count), nodes=nodes.split(","), clients=clients.split(","), pids=[int(pid) for pid in pids]
     )
-    trap.set()
-    os.write(1, b"set\n")
-    if trap.wait():
-        os.write(1, b"sprung\n")
+    tracer.attach()
+    os.write(1, b"attached\n")
+    if tracer.wait():
+        os.write(1, b"frozen\n")
         with suppress(ChildProcessError):
             while True:
-                os.waitpid(-1, _WALL)  # a traced process can't end until its tracer has waited for it
+                os.waitpid(-1, _WALL)  # a traced process cannot end until its tracer has waited for it
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""The disk of a local machine in a run with disk faults: its loop device lies on a file of FUSE.
+"""The disk of a local machine in a run with disk faults: ext4 on a loop device that is backed by a FUSE file.
 
-`nodes.backends.local.fuse_server` serves that file from the image. The server runs outside the machine and never
-opens a file on it. So nothing keeps the server from dying with the harness. The kernel then fails all requests
-to the file, and the file system on the loop device can be unmounted.
+`nodes.backends.local.fuse_server` serves that file from the disk image. The server runs outside the machine and
+never opens a file on the machine, so it can always exit when the harness exits. The kernel then fails all requests
+to the FUSE file, and the file system on the loop device can be unmounted.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from nodes.backends.local.fuse_image import STALLED
 
 
 class FuseDisk(Ext4Disk):
-    """An `Ext4Disk` that can fail (also `WatchingDisk`, `StallingDisk`). The first `format` starts its server."""
+    """An `Ext4Disk` that supports faults (also `WatchingDisk`, `StallingDisk`). `format` starts its server."""
 
     def __init__(self, directory: Path, size_mb: int, draws: Draws) -> None:
         super().__init__(directory, size_mb, draws)
@@ -57,13 +57,15 @@ class FuseDisk(Ext4Disk):
         self._ask("load", str(self.image), journal.start * mapper.SECTOR, journal.length * mapper.SECTOR)
 
     def watch(self, init: int) -> None:
-        """Let the server count the calls of the machine's processes."""
+        """Make the server count the system calls of the machine's processes."""
         self._ask("watch", init)
 
     def stall(self) -> str:
-        """Stall all flushes. A loop device passes its requests on one by one, so others wait behind a flush."""
+        """Stall all flushes. A loop device handles one request at a time, so others wait behind a flush."""
         self._ask("begin", STALLED, STALLED, 0)
-        return "Once a flush waits on a local disk, direct writes wait behind it, and buffered writes may"
+        return (
+            "While a flush is stalled on a local disk, direct writes wait too, and buffered writes may wait"
+        )
 
     def release(self) -> None:
         """Let the flushes finish."""
@@ -107,7 +109,7 @@ class FuseDisk(Ext4Disk):
 
 
 def why_no_fuse() -> str | None:
-    """Return why this host can't have a `FuseDisk`, or None. Call this in a private mount namespace, as root."""
+    """Return why this host cannot have a `FuseDisk`, or None. Call this in a private mount namespace, as root."""
     if not Path("/dev/fuse").exists():
         return "there is no /dev/fuse: load the module fuse (in a container: --privileged)"
     if not _libfuse():
@@ -115,7 +117,7 @@ def why_no_fuse() -> str | None:
     try:
         fuse_image.require()
     except OSError as error:
-        return f"this kernel can't count failed system calls ({error}): use one with CONFIG_FTRACE_SYSCALLS"
+        return f"this kernel cannot count failed system calls ({error}): use one with CONFIG_FTRACE_SYSCALLS"
     return None
 
 

@@ -1,12 +1,12 @@
-"""The image of an ext4 file system as a disk that can delay, stall, fail and lie about its flushes.
+"""Injects disk faults into an ext4 image: slow flushes, stalled flushes, flush errors and lying flushes.
 
-Every write goes to the image at once, and the disk keeps the blocks that it replaces until the next real flush. If
-the power is cut while the disk is slow, stalls, lies or has a volatile cache, it puts those blocks back.
+Every write goes to the image immediately, and the blocks that it overwrites are kept until the next real flush. If
+the power is cut while flushes are slow, stalled or lying, or while a volatile write cache is emulated, the
+overwritten blocks are restored.
 
-Counts what the processes of a machine do, at the kernel's tracepoints (perf_event_open(2)).
-
-Unlike a tracer, the counters never stop a process. Unlike `nodes.agent.injectors.flush_errors`, they change
-nothing in a kernel that other runs share, and they end with their owner.
+`CallCounter` provides the evidence that a fault took effect. It counts the flushes and failed system calls of a
+machine's processes at kernel tracepoints (perf_event_open(2)). The counters never stop a process. Unlike those of
+`nodes.agent.injectors.flush_errors`, they change no global state of the kernel, so concurrent runs can use them.
 """
 
 import ctypes
@@ -26,21 +26,21 @@ from nodes.agent.linux import kernel, procfs
 from nodes.agent.linux.extents import BLOCK
 
 _ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", "slow", "write cache"
-"""The values of `harness.api.capabilities.DiskFault`, which takes long to import."""
+"""The values of `harness.api.capabilities.DiskFault`, repeated here because importing that module is slow."""
 STALLED = "stalled"
 
-_CHOOSY_S = 1.0
-"""For this long, a flush error waits for a write that fills its block. A log writes a partly filled block again
-with its next entry, which would repair the damage."""
+_FULL_BLOCKS_ONLY_S = 1.0
+"""For this long, a flush error only fails a write that fills its block. A database rewrites a partly filled block
+with its next log entry, which would repair the damage."""
 _DIRECT_S = 1.2
-"""After this time without a buffered write to fail, a flush error strikes a flush that follows direct writes."""
+"""If no buffered write has failed by this time, a flush error may instead fail a flush of direct writes."""
 _ANY_DIRECT_S = 1.7
-"""Until then, that flush must fill a block, and must not commit ext4's journal, which would turn read-only."""
+"""Until this time, such a flush must fill a block and must not commit the journal, or ext4 turns read-only."""
 _TAIL_BYTES = 16
 
 
 class FaultyImage:
-    """The disk, its faults by key, and their counts. Hold `lock` during each call. Offsets are in bytes."""
+    """A disk image with its active faults and their counts. Hold `lock` during each call. Offsets are in bytes."""
 
     def __init__(self) -> None:
         self.lock = threading.Condition()
@@ -52,17 +52,17 @@ class FaultyImage:
         self._off = False
         self._counter: CallCounter | None = None
         self._calls = Calls()
-        self._bites = Counter[str]()
+        self._effect_counts = Counter[str]()
         self._armed_at: float | None = None
-        self._striking = self._flush_failed = False
+        self._failing = self._flush_failed = False
         self._refused: set[int] = set()
         self._refusals = 0
         self._repair: tuple[int, bytes, int] | None = None
-        """The offset and the start of a filled block that has failed, and the number of the next flush."""
+        """The offset and leading bytes of a filled block whose write failed, and the number of the next flush."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
-    # For the harness
+    # Called by the harness
 
     def load(self, path: str, journal_start: int, journal_length: int) -> None:
         """Open a new image."""
@@ -73,7 +73,7 @@ class FaultyImage:
         self._journal = range(journal_start, journal_start + journal_length, BLOCK)
 
     def watch(self, init: int) -> None:
-        """Count the calls of a machine that has just booted. It has no faults."""
+        """Start counting the system calls of a machine that has just booted and has no faults yet."""
         # Opened first, because the kernel takes long to remove the last counter of a tracepoint.
         old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
         if old is not None:
@@ -81,7 +81,7 @@ class FaultyImage:
         self._init = init
 
     def locate(self, extents: list[tuple[int, int, int]]) -> None:
-        """Learn where the files lie, before a flush error: the inode, the offset and the length of each extent."""
+        """Record the inode, offset and length of each file extent. Call this before injecting a flush error."""
         self._extents = extents
 
     def begin(self, key: str, fault: str, amount: int) -> None:
@@ -90,13 +90,13 @@ class FaultyImage:
             return
         self._count()
         if fault in (_SLOW, _LYING):
-            self._bites[fault] += self._calls.begun - self._calls.ended
+            self._effect_counts[fault] += self._calls.begun - self._calls.ended
         if fault == _ERROR:
             self._armed_at, self._flush_failed = time.monotonic(), False
         self._active[key] = fault, amount
 
     def end(self, key: str) -> str | None:
-        """End the fault of a key, and return which it was."""
+        """End the fault with this key, and return the fault's name."""
         self._count()
         fault, _ = self._active.pop(key, (None, 0))
         if not self.amounts(_ERROR):
@@ -107,26 +107,26 @@ class FaultyImage:
         return fault
 
     def amounts(self, fault: str) -> list[int]:
-        """Return the amount of each active fault of a kind."""
+        """Return the `amount` of each active injection of a fault."""
         return [amount for each, amount in self._active.values() if each == fault]
 
-    def bites(self) -> dict[str, int]:
-        """Return how many calls of the machine each fault has affected."""
+    def effect_counts(self) -> dict[str, int]:
+        """Return how many of the machine's system calls each fault has affected."""
         self._count()
-        return self._bites
+        return self._effect_counts
 
     def refusals(self) -> int:
         """Return how many writes and flushes have failed."""
         return self._refusals
 
     def lose_power(self) -> bool:
-        """End all faults, and return whether one stalled writes. No later write becomes durable."""
+        """End all faults, and return whether any of them was delaying writes. No later write becomes durable."""
         self._count()
         stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
         if not stalled and not self._off and not self.amounts(_VOLATILE):
             self._replaced.clear()
         self._active.clear()
-        self._off, self._armed_at, self._repair, self._striking = True, None, None, False
+        self._off, self._armed_at, self._repair, self._failing = True, None, None, False
         self.lock.notify_all()
         return stalled
 
@@ -139,7 +139,7 @@ class FaultyImage:
         self._replaced, self._refused, self._off = {}, set(), False
         return refused
 
-    # For the loop device
+    # Called for the loop device
 
     def read(self, size: int, offset: int) -> bytes:
         """Read from the disk."""
@@ -155,8 +155,8 @@ class FaultyImage:
         return os.pwrite(self._image, data, offset)
 
     def flush(self) -> None:
-        """Make all writes durable; raises OSError. The image itself needs no flush: the host keeps its power."""
-        # ext4 flushes again after the one block that commits a transaction. That must not double the delay.
+        """Make all writes durable; raises OSError. The image file is not flushed, as the host keeps running."""
+        # ext4 flushes a second time after writing a transaction's commit block. That flush is not delayed.
         if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
             begun = time.monotonic()
             while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
@@ -171,17 +171,19 @@ class FaultyImage:
             self._replaced.clear()
 
     def _count(self) -> None:
-        """Credit the latest calls to the active faults. A flush error ends when a call has failed."""
+        """Attribute the latest system calls to the active faults. A flush error ends once a call has failed."""
         before, now = self._calls, self._counter.read() if self._counter else Calls()
         self._calls = now
         for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
-            self._bites[fault] += now.no_room - before.no_room if fault == _FULL else now.begun - before.begun
-        if self._striking and now.io_errors > before.io_errors:
-            self._bites[_ERROR] += 1
-            self._armed_at, self._striking = None, False
+            self._effect_counts[fault] += (
+                now.no_space - before.no_space if fault == _FULL else now.begun - before.begun
+            )
+        if self._failing and now.io_errors > before.io_errors:
+            self._effect_counts[_ERROR] += 1
+            self._armed_at, self._failing = None, False
 
     def _refuse(self, blocks: Iterable[int]) -> NoReturn:
-        self._striking = True
+        self._failing = True
         self._refused.update(blocks)
         self._refusals += 1
         raise OSError(errno.EIO, os.strerror(errno.EIO))
@@ -189,7 +191,7 @@ class FaultyImage:
     def _lost_by_flush(self) -> list[int] | None:
         """Return the blocks of direct writes that this flush loses, or None if it succeeds.
 
-        Only the file that is being flushed loses blocks, because nobody would see an error for another file.
+        Only the file that is being flushed loses blocks, because no process would get an error for another file.
         """
         if self._armed_at is not None:
             self._count()
@@ -210,10 +212,10 @@ class FaultyImage:
         return block[-_TAIL_BYTES:] != self.read(len(block), offset)[-_TAIL_BYTES:]
 
     def _must_fail(self, block: bytes, offset: int) -> bool:
-        """Return whether a write that begins with `block` carries a file's data for a flush that is to fail.
+        """Return whether a write that begins with `block` must fail because of a flush error.
 
-        The kernel's background writes are spared while no process flushes, because nobody would see their error.
-        A block that grew during the failed flush is written again by the next one, so that fails too.
+        The kernel's background writes succeed while no process is flushing, because no process would get the
+        error. If a block grew during the failed flush, the next flush rewrites it, and that write must fail too.
         """
         if self._armed_at is not None or self._repair:
             self._count()
@@ -222,16 +224,17 @@ class FaultyImage:
         if self._armed_at is None:
             return self._repair == (offset, block[:-_TAIL_BYTES], self._calls.begun)
         fills = self._changes_tail(block, offset)
-        chosen = fills or self._striking or time.monotonic() > self._armed_at + _CHOOSY_S
+        chosen = fills or self._failing or time.monotonic() > self._armed_at + _FULL_BLOCKS_ONLY_S
         fails = chosen and self._is_data(block, offset)
         if fails and fills:
             self._repair = offset, block[:-_TAIL_BYTES], self._calls.begun + 1
         return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:
-        """Return False for the zeros of a probe, and for ext4's own blocks, whose loss would make it read-only.
+        """Return whether a block is file data, as opposed to the zeros of a probe or ext4's metadata.
 
-        Those are the superblock, the journal, and the blocks of which the journal has a copy.
+        Metadata is the superblock, the journal, and any block of which the journal has a copy. Losing such a block
+        would make the file system read-only.
         """
         if offset < BLOCK or offset in self._journal or not any(block):
             return False
@@ -247,12 +250,12 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Calls(NamedTuple):
-    """The flushes that have ended and begun on ext4, and the system calls that failed with EIO and ENOSPC."""
+    """Counts of the ext4 flushes that have ended and begun, and of the calls that failed with EIO and ENOSPC."""
 
     ended: int = 0
     begun: int = 0
     io_errors: int = 0
-    no_room: int = 0
+    no_space: int = 0
 
 
 _EVENTS = (
@@ -264,7 +267,7 @@ _EVENTS = (
 
 
 class CallCounter:
-    """Counts the `Calls` of a process and of all that it starts from now on. Raises OSError."""
+    """Counts the `Calls` of a process and of all descendants that it starts from now on. Raises OSError."""
 
     def __init__(self, pid: int) -> None:
         self._counters = [_open(event, condition, pid) for event, condition in _EVENTS]

@@ -1,7 +1,8 @@
-"""Serves a `FaultyImage` as one file of FUSE: `python -m nodes.backends.local.fuse_server FILE` mounts it on FILE.
+"""A FUSE server that exposes a `FaultyImage` as a single file.
 
-Each line of the standard input is a JSON list: a method of the image, and its arguments. The reply is a line with
-the result. The first reply comes after the mount. The server ends with its input, or with the harness.
+`python -m nodes.backends.local.fuse_server FILE` mounts the image on FILE. Each line of standard input is a JSON
+list with a method name of `FaultyImage` and its arguments. The reply is a line with the result. The first reply is
+sent after the mount is complete. The server exits when its input closes or the harness exits.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ from nodes.backends.local.fuse_image import FaultyImage
 
 
 class ImageFile:
-    """The operations of a file system whose root is the file, as mfusepy calls them."""
+    """The FUSE operations, as mfusepy calls them, of a file system that consists of one file."""
 
     use_ns = True
 
@@ -64,9 +65,10 @@ class ImageFile:
 
 
 def _end_with(parent: int) -> None:
-    """Exit once the parent's main thread is dead.
+    """Exit once the parent's main thread has exited.
 
-    A killed harness keeps our input open while one of its threads waits for a slow flush, which only we can end.
+    Waiting for EOF is not enough. A killed harness keeps this process's input open while one of its threads waits
+    for a slow flush, and that flush ends only when this process exits.
     """
     with contextlib.suppress(OSError):
         while Path(f"/proc/{parent}/stat").read_bytes().rpartition(b") ")[2][:1] != b"Z":

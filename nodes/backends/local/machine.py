@@ -1,4 +1,4 @@
-"""A local machine: the agent's service in the harness's own process, plus crashes at a step and disk faults."""
+"""A machine of the backend `local`. It adds crash points and disk faults to `AgentMachine`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping
@@ -48,13 +48,13 @@ class LocalMachine(AgentMachine):
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
         """Trace the system calls of all processes, which slows them down, and kill all of them at `point`.
 
-        The process that reaches the point does not pass it. The others run up to their next system call.
+        The process that reaches the point is frozen there. The other processes run until their next system call.
         """
         if not (victims := await self.alive()):
             return frozenset()
         arguments = [point, str(count), self._nodes, self._clients, *map(str, victims)]
-        async with self._without_stalls(), _trapped(arguments, within_s) as sprung:
-            if not sprung:
+        async with self._without_stalls(), _run_tracer(arguments, within_s) as frozen:
+            if not frozen:
                 return frozenset()
             await (self.cut_power() if power else self.kill())
         return victims
@@ -77,19 +77,19 @@ class LocalMachine(AgentMachine):
         return not await self._disk.ask("amounts", fault)
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
-        """Count the system's failed calls for an error or a full disk, and its flushes for the other faults."""
-        bites = await self._disk.ask("bites")
-        return {fault: bites.get(fault, 0) for fault in DiskFault}
+        """Count failed system calls for a flush error or a full disk, and affected flushes for other faults."""
+        effect_counts = await self._disk.ask("effect_counts")
+        return {fault: effect_counts.get(fault, 0) for fault in DiskFault}
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Count the writes that a flush error has refused. No other fault can strike without a bite."""
+        """Count the writes that a flush error has failed. For other faults, return how often they took effect."""
         if fault is DiskFault.FLUSH_ERROR:
             return int(await self._disk.ask("refusals"))
         return (await self.disk_bites())[fault]
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
-        # One probe at a time, because the end of another one would make room on a full disk.
+        # Probes run one at a time, because a probe that deletes its file frees space on a full disk.
         async with self._without_stalls(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
@@ -107,7 +107,7 @@ class LocalMachine(AgentMachine):
         return "ext4 has replayed its journal"
 
     async def _fill(self) -> None:
-        """Leave as much room as the fullest of the active faults does."""
+        """Resize the filler file to leave the least free space that any active `full` fault requests."""
         async with self._without_stalls(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:
@@ -122,14 +122,14 @@ class LocalMachine(AgentMachine):
     def _disk(self) -> FuseDisk:
         if not isinstance(self.service.disk, FuseDisk):
             raise HarnessError(
-                f"the disk of {self.name} can't fail: no fault has FaultyDisk among its `needs`"
+                f"the disk of {self.name} does not support faults: add FaultyDisk to the fault's `needs`"
             )
         return self.service.disk
 
 
 @asynccontextmanager
-async def _trapped(arguments: list[str], within_s: float) -> AsyncIterator[bool]:
-    """Run `crash_tracer`, and yield whether it holds the processes. It holds them until the block ends."""
+async def _run_tracer(arguments: list[str], within_s: float) -> AsyncIterator[bool]:
+    """Run `crash_tracer`, and yield whether it has frozen the processes. They stay frozen until the block ends."""
     process = await asyncio.create_subprocess_exec(
         *interpreter.command(crash_tracer.__file__, *arguments, imports=Imports.NOTHING),
         stdin=asyncio.subprocess.DEVNULL,
@@ -142,13 +142,13 @@ async def _trapped(arguments: list[str], within_s: float) -> AsyncIterator[bool]
         with suppress(TimeoutError):
             async with asyncio.timeout(_ATTACH_S):
                 output = await process.stdout.readline()
-            if output != b"set\n":
+            if output != b"attached\n":
                 raise HarnessError(
-                    f"processes can't be traced here: {last_line(await process.stderr.read())}"
+                    f"processes cannot be traced here: {last_line(await process.stderr.read())}"
                 )
             async with asyncio.timeout(within_s):
                 output = await process.stdout.readline()
-        yield output == b"sprung\n"
+        yield output == b"frozen\n"
     finally:
         with suppress(ProcessLookupError):
             process.terminate()

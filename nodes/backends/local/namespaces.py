@@ -6,9 +6,9 @@ After `enter` there are three processes:
     └─ init     PID 1 of a new PID namespace: forwards signals, reaps orphans, ends when the harness ends
        └─ harness   continues the caller of `enter`
 
-The kernel ends a PID namespace together with its PID 1. So killing any of the three ends all processes of the
-run. Mounts, network devices, firewall rules and loop devices disappear with the namespaces. No clean-up code is
-involved, so none can fail.
+The kernel kills all processes in a PID namespace when its PID 1 exits. Killing any of these three processes
+therefore ends the whole run. Mounts, network devices, firewall rules and loop devices disappear with the
+namespaces, so there is no cleanup code that could fail.
 """
 
 import os
@@ -38,7 +38,7 @@ _state = {"entered": False}
 
 
 def entered() -> bool:
-    """Return whether this process has passed `enter`."""
+    """Return whether `enter` has completed in this process."""
     return _state["entered"]
 
 
@@ -47,8 +47,8 @@ def enter() -> None:
 
     Call this before starting any thread or event loop. The supervisor never returns: it exits with the harness's
     status, or raises KilledError if a signal ended the harness. An ordinary user becomes root in a user
-    namespace. Ctrl-C reaches the harness exactly once. Ctrl-Z is ignored, because a suspended run measures
-    nothing.
+    namespace. Ctrl-C reaches the harness exactly once. Ctrl-Z is ignored, because suspending a run would
+    invalidate its timings.
 
     Raises MissingError in the calling process if the host does not allow namespaces.
     """

@@ -1,18 +1,15 @@
-"""The network of a local cluster: addresses, the bridge, and the cables to the machines.
+"""The network of a local cluster: a Linux bridge, a veth pair for each machine, and nftables rules for partitions.
 
-The bridge is in the harness's network namespace, together with the clients. A machine's bridge port is outside
-the machine, so a cut needs no help from the machine and survives its reboot. Links are cut by MAC address, and a
-machine keeps its MAC address across reboots.
+The bridge is in the harness's network namespace, together with the clients. A machine's bridge port is outside the
+machine, so a partition needs no cooperation from the machine and survives a reboot. Partitions match MAC
+addresses, which stay the same across reboots.
 
-Neighbour entries are static. With ARP, a partition would soon drop only broadcasts, which are not evidence for
-any one link. After the heal, the kernel would also wait before it resolved the address again.
+Every frame goes through one nftables table of the family `bridge`, so IPv4, IPv6 and ARP are all blocked. Unicast
+frames are matched by source and destination address, and are counted for each link as evidence that the partition
+affected real traffic. The harness's probes, broadcasts and multicasts are dropped by rules that do not count.
 
-Cuts links on the bridge, by direction, and counts the dropped frames.
-
-Every frame passes one nftables table of the family `bridge`, so IPv4, IPv6 and ARP are cut alike. Unicast frames
-are matched by both MAC addresses. The counter of each link is the evidence that the cut hit traffic. Separate
-rules drop the harness's probes, which are not evidence. Broadcasts and multicasts are matched by sender and
-outgoing port, and are not counted.
+Neighbor entries are static. With ARP, a partition would soon drop only ARP broadcasts, which cannot be attributed
+to a link. After the heal, the kernel would also wait before resolving the address again.
 """
 
 import asyncio
@@ -86,7 +83,7 @@ class BridgeCable:
             kernel.set_link(self._port.interface, up=False)
 
     async def remove(self) -> None:
-        """Delete the pair. Orphaned connections may keep the old namespace alive, and must reach nobody."""
+        """Delete the veth pair, so that orphaned connections in the old namespace cannot send anything."""
         await delete_interface(self._port.interface)
 
     async def _is_open(self, boot: Boot) -> bool:
@@ -95,13 +92,13 @@ class BridgeCable:
 
 
 async def forwards(interface: str) -> bool:
-    """Return whether a port of the bridge passes frames."""
+    """Return whether a port of the bridge is forwarding frames."""
     (port,) = json.loads(await feed("", *_SHOW, interface))
     return bool(port["operstate"] == "UP" and port["linkinfo"]["info_slave_data"]["state"] == "forwarding")
 
 
 async def wait_until_open(name: str, is_open: Callable[[], Awaitable[bool]]) -> None:
-    """Wait until the new cable of `name` passes frames; raises NodeError."""
+    """Wait until the new veth pair of the machine `name` forwards frames; raises NodeError."""
     deadline = time.monotonic() + _PLUG_S
     while not await is_open():
         if time.monotonic() > deadline:

@@ -1,10 +1,11 @@
-"""The process that delays, loses and holds back the frames of impaired links. `shaper` starts it.
+"""A process that delays, drops and queues Ethernet frames, to inject packet faults between local machines.
 
-It reads frames from a packet socket, treats them as the simulator's links do, and writes them back. A packet
-socket needs neither netem nor /dev/net/tun, so the relay also works for an ordinary user.
+The module `shaper` starts it. The relay reads frames from a packet socket, applies the same link model as the
+simulator, and writes the frames back. A packet socket needs neither netem nor /dev/net/tun, so the relay also
+works for an ordinary user.
 
-The standard input carries pickles: first the arguments of `Relay`, then calls of `PacketNetwork`'s methods. The
-relay answers each on its standard output, and ends with its input.
+Standard input carries pickles: first the arguments of `Relay`, and then calls of `PacketNetwork` methods. The
+relay answers each on standard output, and exits when its input closes.
 """
 
 import asyncio
@@ -28,10 +29,10 @@ from nodes.backends.local.network import PROBE_PORT, BridgePort
 
 _ETH_P_ALL, _SOL_PACKET, _PACKET_VNET_HDR, _SO_RCVBUFFORCE = 3, 263, 15, 33
 _HEADER = 10
-"""The length of the virtio header before each frame. It tells the kernel which checksum is still to be made."""
+"""The length of the virtio header before each frame. It tells the kernel which checksum remains to be computed."""
 _BUFFER_BYTES = 16 << 20
 _TCP = {b"\x08\x00": (23, 34), b"\x86\xdd": (20, 54)}
-"""Where a frame of IPv4 or IPv6 names its protocol, and where the ports follow."""
+"""The offsets of the protocol field and of the TCP ports in a frame, by EtherType (IPv4 and IPv6)."""
 _PROBE_PORT = PROBE_PORT.to_bytes(2)
 
 
@@ -116,7 +117,7 @@ def _is_probe(frame: bytes) -> bool:
 
 if __name__ == "__main__":
     relay = Relay(*pickle.load(sys.stdin.buffer))
-    with suppress(PermissionError):  # with this priority, busy servers don't add to the delays
+    with suppress(PermissionError):  # with this priority, busy servers do not add to the delays
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     _reply(None)
     with suppress(EOFError):

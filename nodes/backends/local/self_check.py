@@ -1,6 +1,6 @@
-"""Tries three machines on this host. Run as a program, it prints the results as JSON.
+"""A program that tests whether this host can run local machines, and prints the results as JSON.
 
-This is a separate program, because the caller must not be moved into other namespaces.
+It is a separate program, because the test enters new namespaces and the caller must stay where it is.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 
 async def try_machines(directory: Path) -> list[Check]:
-    """Start as many machines as `acked verify` needs, partition two, cut the power of one, and report."""
+    """Start three machines, partition two of them, cut the power of one, and return the results."""
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), directory=directory))
     started = time.monotonic()
     try:
@@ -42,8 +42,8 @@ async def _partition(cluster: LocalCluster) -> Check:
     await cluster.mend("trial")
     after = await cluster.reach("n1", "n2")
     if (before, during, after) == (True, False, True):
-        return Check("partitions", True, "a link was cut and mended")
-    return Check("partitions", False, f"reached before, during and after a cut: {before}, {during}, {after}")
+        return Check("partitions", True, "a partition was created and healed")
+    return Check("partitions", False, f"reachable before, during and after one: {before}, {during}, {after}")
 
 
 async def _power_cut(cluster: LocalCluster) -> Check:
@@ -52,12 +52,12 @@ async def _power_cut(cluster: LocalCluster) -> Check:
         return Check("power cuts", False, str(why))
     await machine.cut_power()
     await machine.restore_power()
-    return Check("power cuts", True, "a machine lost its power and came back")
+    return Check("power cuts", True, "a machine lost its power and restarted")
 
 
 def _disk_faults(cluster: LocalCluster) -> Check:
     why = str(cluster.missing.get(FaultyDisk.__name__, ""))
-    return Check("disk faults", not why, why or "FUSE and the kernel's tracepoints are there")
+    return Check("disk faults", not why, why or "FUSE and the kernel's tracepoints are available")
 
 
 def main(directory: Path) -> None:

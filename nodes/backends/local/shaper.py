@@ -1,10 +1,10 @@
-"""Packet faults and clogs of local machines: sends the frames of impaired links through `relay`.
+"""Injects packet faults and clogs between local machines, by diverting the affected links through `relay`.
 
-The relay is one more port of the bridge. An nftables rule on the sender's interface takes a frame before the
-bridge sees it, and forwards it to that port. When the frame returns, it meets the cuts like any other. Broadcasts
-and multicasts are not impaired.
+The relay process is attached to an extra port of the bridge. An nftables rule on the sender's interface forwards
+each frame to that port before the bridge sees the frame. When the relay sends the frame back, partitions apply to
+it as usual. Broadcasts and multicasts are not diverted.
 
-The first fault starts the relay. Healthy links never pass it.
+The relay is started for the first fault. Links without a fault never go through it.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ link set {_PORT} addrgenmode none master {BRIDGE}
 link set {_PORT} type bridge_slave learning off
 link set {_INTERFACE} addrgenmode none
 """
-"""`gso_max_segs` gives the relay single packets, where TCP would hand over 64 kB at once."""
+"""`gso_max_segs` makes the relay receive single packets. Otherwise TCP would send it 64 kB at once."""
 
 _NO_FLOODS = f"""\
 table bridge relay {{
@@ -56,7 +56,7 @@ class BridgeShaper(BridgeSwitch):
         self._diverted = frozenset[Link]()
 
     def cable(self, name: str) -> BridgeCable:
-        """Return the cable of a machine. The faults of its links outlive its reboots."""
+        """Return the `Cable` of a machine. Faults on the machine's links stay active across reboots."""
         return BridgeCable(self.ports[name], self.ports.values(), self._renew_rules)
 
     async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
@@ -85,7 +85,7 @@ class BridgeShaper(BridgeSwitch):
         async with self._calling:
             if self._relay is None:
                 await self._start_relay()
-            links = frozenset[Link]()  # a dead relay gets no frames
+            links = frozenset[Link]()  # if the relay has crashed, divert nothing
             try:
                 await self._call(method, *arguments)
                 shaped, held = await self._call(PacketNetwork.shaped), await self._call(PacketNetwork.held)

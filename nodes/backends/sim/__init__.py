@@ -1,1 +1,1 @@
-"""Simulated machines: the reference store's real code under virtual time, in one process."""
+"""The backend `sim`, which runs the reference store's real code on simulated machines in virtual time."""

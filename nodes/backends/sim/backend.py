@@ -1,4 +1,4 @@
-"""The machines of the backend `sim`, and the network between them."""
+"""The entry point of the backend `sim`: creates a cluster of simulated machines and the network between them."""
 
 import asyncio
 import datetime
@@ -13,7 +13,7 @@ from nodes.backends.sim.loop import Owner, VirtualLoop
 from nodes.backends.sim.machine import SimulatedMachine
 from nodes.backends.sim.network import Station, TcpNetwork, send_packet
 from nodes.backends.sim.process import SimulatedKernel, SimulatedProcess
-from nodes.backends.sim.random_streams import Tape
+from nodes.backends.sim.random_streams import RandomStreams
 
 _BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -32,7 +32,7 @@ class SimulatedBackend(Backend):
     """Runs simulated machines in one process and in virtual time. The seed determines the whole run."""
 
     def new_event_loop(self) -> VirtualLoop:
-        return VirtualLoop()  # type: ignore[abstract]  # it has only what a simulation calls
+        return VirtualLoop()  # type: ignore[abstract]  # implements only what a simulation calls
 
     def cluster(self, config: ClusterConfig) -> Cluster:
         return SimulatedCluster(config)
@@ -52,8 +52,8 @@ class SimulatedCluster(PacketNetwork):
             raise HarnessError("simulated machines need a VirtualLoop")
         self._loop = loop
         self.time = SimulatedTime(loop)
-        tape = Tape(config.seed)
-        super().__init__(tape.stream)
+        streams = RandomStreams(config.seed)
+        super().__init__(streams.stream)
         self._clients = Station(CLIENTS)
         self._stations = {CLIENTS: self._clients}
         self._net = TcpNetwork(loop, self, self._station_of)
@@ -61,10 +61,10 @@ class SimulatedCluster(PacketNetwork):
         for number, name in enumerate(config.names, start=1):
             address = f"10.99.0.{number}" if config.ip == 4 else f"fd99::{number}"
             kernel = SimulatedKernel(
-                name, self._net, tape, config.directory / "logs" / name, config.on_unexpected_exit
+                name, self._net, streams, config.directory / "logs" / name, config.on_unexpected_exit
             )
             on_line = None if config.on_line is None else partial(config.on_line, name)
-            self.machines[name] = SimulatedMachine(kernel, address, tape, on_line)
+            self.machines[name] = SimulatedMachine(kernel, address, streams, on_line)
             self._stations[name] = kernel.station
             self._net.stations[address] = kernel.station
 

@@ -1,7 +1,7 @@
-"""A simulated disk: files in memory that can be faulty, and that lose unflushed data in a power cut.
+"""A simulated disk, which keeps files in memory, supports faults, and loses unflushed data in a power cut.
 
-Each process uses the disk through its own `DiskView`. Random choices decide what survives a power cut; see
-`disk_file` for contents and `disk_names` for names.
+Each process accesses the disk through its own `DiskView`. Random choices decide what survives a power cut. The
+module `disk_files` describes the possible outcomes.
 """
 
 import errno
@@ -18,37 +18,37 @@ from nodes.backends.sim.disk_files import Choices, Directory, File, Names, Range
 
 DurabilityWatcher = Callable[[str, Ranges], None]
 """Called with a path and the byte ranges that a flush made durable. A file is first reported, as one range,
-when its name becomes durable. No ranges mean that the name was durably removed."""
+when its name becomes durable. An empty list means that the name was durably removed."""
 
 
 Step = Callable[[str, Path | None], None]
 """Called with the method's name and the path before each call that changes the disk. An exception aborts the
-call, as if the process had died there."""
+call, as if the process had crashed there."""
 
 
 @dataclass(slots=True, kw_only=True)
 class DiskFaultState:
     """The active faults of a disk, and their counters. The fields may change at any time.
 
-    `sync_error` waits until it makes a difference, and then resets itself.
+    `sync_error` stays set until a flush has failed, and then resets itself.
     """
 
     lying: bool = False
-    """Flushes succeed but make nothing durable. The first flush after the fault catches up."""
+    """Flushes succeed but make nothing durable. The first flush after the fault also writes the skipped data."""
     sync_error: bool = False
     """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
     flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
     stall_ns: int = 0
     capacity_bytes: int | None = None
     """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
-    bites: Counter[DiskFault] = field(default_factory=Counter)
-    """How often each kind of fault has made a difference."""
+    effect_counts: Counter[DiskFault] = field(default_factory=Counter)
+    """How often each fault has taken effect."""
     writes: int = 0
     flushes: int = 0
 
 
 class SimulatedDisk:
-    """A disk, blank at first. Give each disk its own `choices`: their names do not tell disks apart."""
+    """A disk that starts blank. Each disk needs its own `choices`, because all disks use the same stream names."""
 
     def __init__(self, choices: Choices) -> None:
         self._choices = choices
@@ -69,7 +69,7 @@ class SimulatedDisk:
         return view
 
     def release(self, owner: str) -> None:
-        """Close the files of a dead process and free its locks. Its writes stay in the page cache."""
+        """Close the files of a process that has exited, and free its locks. Its writes stay in the page cache."""
         for view in self._views.pop(owner, ()):
             view.release()
 
@@ -95,7 +95,7 @@ class SimulatedDisk:
     # For the machine and the harness
 
     def write_file(self, path: Path, data: bytes) -> None:
-        """Create a durable file and its directories. All other changes of names become durable too."""
+        """Durably create a file and its directories. This also flushes all other directory changes."""
         files = self.view("put")
         try:
             files.make_directory(path.parent)
@@ -157,7 +157,7 @@ class SimulatedDisk:
         """Claim space. Raises OSError (ENOSPC) if the disk is full."""
         capacity = self.faults.capacity_bytes
         if capacity is not None and self.used_bytes + size > capacity:
-            self.faults.bites[DiskFault.FULL] += 1
+            self.faults.effect_counts[DiskFault.FULL] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.used_bytes += size
 
@@ -167,11 +167,11 @@ class SimulatedDisk:
         faults.flushes += 1
         if faults.sync_error:
             faults.sync_error = False
-            faults.bites[DiskFault.FLUSH_ERROR] += 1
+            faults.effect_counts[DiskFault.FLUSH_ERROR] += 1
             file.drop(count)
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         if faults.lying:
-            faults.bites[DiskFault.LYING_FLUSH] += 1
+            faults.effect_counts[DiskFault.LYING_FLUSH] += 1
             return
         path = file.durable_path
         if self.watcher and path is not None:
@@ -182,11 +182,11 @@ class SimulatedDisk:
             file.flush(count)
 
     def flush_names(self) -> None:
-        """Make all changes of names durable, unless a fault prevents that."""
+        """Make all directory changes durable, unless a fault prevents that."""
         if not self.names.journal:
             return
         if self.faults.lying:
-            self.faults.bites[DiskFault.LYING_FLUSH] += 1
+            self.faults.effect_counts[DiskFault.LYING_FLUSH] += 1
             return
         edits = self.names.commit(len(self.names.journal))
         if self.watcher:
@@ -198,7 +198,7 @@ class SimulatedDisk:
     def stalled_ns(self) -> int:
         """Return the extra duration of a flush that begins now. Call once for each flush."""
         if self.faults.stall_ns:
-            self.faults.bites[DiskFault.SLOW] += 1
+            self.faults.effect_counts[DiskFault.SLOW] += 1
         return self.faults.stall_ns
 
     def _all_files(self) -> list[File]:
@@ -220,7 +220,10 @@ class RunningFlush(Struct, frozen=True):
 
 
 class DiskView:
-    """The store's `Files` for one process. After `release`, every call but `close` fails with EBADF."""
+    """Implements the reference store's `Files` for one process. After `release`, calls fail with EBADF.
+
+    The exception is `close`, which then does nothing.
+    """
 
     def __init__(self, disk: SimulatedDisk, step: Step | None) -> None:
         self._disk = disk
@@ -330,7 +333,7 @@ class DiskView:
         self._disk.flush_names()
 
     def release(self) -> None:
-        """Close all files, because the process has died."""
+        """Close all files, because the process has exited."""
         self._alive = False
         for descriptor, file in self._files.items():
             self._disk.closed(file, descriptor)

@@ -11,20 +11,20 @@ from msgspec.structs import replace
 from harness.api.capabilities import DiskFault, DiskProbe
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import File
-from nodes.backends.sim.random_streams import Tape
+from nodes.backends.sim.random_streams import RandomStreams
 
 _OF_FLUSHES = (DiskFault.LYING_FLUSH, DiskFault.FLUSH_ERROR, DiskFault.SLOW)
 _PROBE = Path("/probe")
 
 
 class DiskFaultInjector:
-    """The faults of one disk. `tape` draws which bits rot."""
+    """The faults of one disk. `streams` provides the random numbers that choose which bits are flipped."""
 
-    def __init__(self, disk: SimulatedDisk, tape: Tape) -> None:
+    def __init__(self, disk: SimulatedDisk, streams: RandomStreams) -> None:
         self._disk = disk
-        self._tape = tape
+        self._streams = streams
         self._active: dict[str, tuple[DiskFault, int]] = {}
-        """Each fault with its amount. For a full disk, that is the disk's capacity."""
+        """The fault and its amount, by key. For a full disk, the amount is the disk's capacity."""
         self._probes = 0
 
     def begin(self, key: str, fault: DiskFault, amount: int) -> None:
@@ -55,9 +55,9 @@ class DiskFaultInjector:
         """Flip durable bits, and return how many were flipped."""
         return sum(self._rot() for _ in range(bits))
 
-    def bites(self) -> Mapping[DiskFault, int]:
-        """Return how often each fault has made a difference."""
-        return {fault: self._disk.faults.bites[fault] for fault in DiskFault}
+    def effect_counts(self) -> Mapping[DiskFault, int]:
+        """Return how often each fault has taken effect."""
+        return {fault: self._disk.faults.effect_counts[fault] for fault in DiskFault}
 
     def use(self, fault: DiskFault) -> int:
         """Return how many flushes or writes `fault` could have affected."""
@@ -93,7 +93,7 @@ class DiskFaultInjector:
         total = sum(sizes.values())
         if not total:
             return False
-        place = self._tape.below("rotten byte", total)
+        place = self._streams.below("rotten byte", total)
         for path, size in sizes.items():
             if place < size:
                 return disk.rot(path) is not None
@@ -112,13 +112,13 @@ class DiskFaultInjector:
     def _uncounted(self) -> Iterator[None]:
         """Use the disk without changing its counters or triggering a one-time fault."""
         faults = self._disk.faults
-        bites, error = Counter(faults.bites), faults.sync_error
+        effect_counts, error = Counter(faults.effect_counts), faults.sync_error
         writes, flushes = faults.writes, faults.flushes
         faults.sync_error = False
         try:
             yield
         finally:
-            faults.bites, faults.sync_error = bites, error
+            faults.effect_counts, faults.sync_error = effect_counts, error
             faults.writes, faults.flushes = writes, flushes
 
     def _write_probe(self) -> DiskProbe:

@@ -1,17 +1,15 @@
-"""One file of a simulated disk: its page cache, its durable content, and the unflushed changes between the two.
+"""The files and directories of a simulated disk, and the states in which a power cut can leave them.
 
-A page cache writes sectors back at any time and in any order. A power cut therefore leaves each sector in any
-state that the sector has had since the last flush. A write may be lost, kept, torn at a sector boundary, or
-overtaken by a later write. Within a sector, writes are neither torn nor reordered. The file's length is also any
-length that it has had, and an extending write may stop at any sector.
+A `File` has a page cache, durable content, and a list of unflushed changes. A real page cache writes sectors back
+at any time and in any order, so a power cut leaves each sector in any state that it has had since the last flush.
+A write may be lost, kept, torn at a sector boundary, or lost although a later write is kept. Within a sector,
+writes are neither torn nor reordered. The file's length reverts to any length that the file has had since the last
+flush, and a write that extends the file may end at any sector. Trailing zeros that were never written use no
+memory.
 
-The buffers end at the last written byte. The zeros from there to the file's length take no memory.
-
-The names on a simulated disk, and the journal of their unflushed changes.
-
-A power cut keeps a prefix of the journal. Each change is atomic, including both sides of a rename. A flush of any
-directory makes all earlier changes durable, as on ext4. A flush of a file makes no name durable, because POSIX
-does not guarantee that.
+`Names` is the directory tree, with a journal of its unflushed changes. A power cut keeps a prefix of the journal.
+Each change is atomic, including a rename. Flushing any directory makes all earlier changes durable, as on ext4.
+Flushing a file does not make its name durable, because POSIX does not guarantee that.
 """
 
 import errno
@@ -34,7 +32,7 @@ class Choices(Protocol):
     """The source of a disk's random choices."""
 
     def below(self, name: str, bound: int) -> int:
-        """Return a uniformly distributed integer in [0, bound). `name` says what is being chosen."""
+        """Return a uniformly distributed integer in [0, bound). `name` identifies the stream of random numbers."""
 
 
 @dataclass(slots=True, eq=False)
@@ -131,7 +129,7 @@ class File:
         return list(lengths)
 
     def _versions(self, length: int) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield the sectors that begin before `length` and have changed, each with its states, in order."""
+        """Yield each changed sector that begins before `length`, with its successive contents."""
         content = self.durable[:]
         found: dict[int, dict[bytes, None]] = {}
         for offset, data, _ in self.unflushed:
@@ -151,7 +149,8 @@ class File:
     def rot(self, choices: Choices) -> int | None:
         """Flip a durable bit, and its cached copy unless that is dirty. Return the byte's offset, or None.
 
-        Trailing zeros are spared unless the file holds nothing else, because damage to reserved space is harmless.
+        Trailing zeros are skipped unless the file has only zeros, because damage to preallocated space is
+        harmless.
         """
         if not self.durable:
             return None
@@ -204,12 +203,12 @@ _DIRECTORY = Directory()
 
 
 def failure(code: int, path: Path | str) -> OSError:
-    """Return the error that the system would raise."""
+    """Return the OSError that a real system call would raise."""
     return OSError(code, os.strerror(code), str(path))
 
 
 class Names:
-    """A tree of names, keyed by absolute path."""
+    """The directory tree, keyed by absolute path."""
 
     def __init__(self) -> None:
         self.visible: dict[str, Inode] = {"/": _DIRECTORY}
@@ -233,7 +232,7 @@ class Names:
         return file
 
     def expect_directory(self, directory: Path | str) -> None:
-        """Raise the error that the system would raise if there is no such directory."""
+        """Raise OSError (ENOENT or ENOTDIR) unless the directory exists."""
         if not isinstance(self.visible.get(str(directory)), Directory):
             above = (directory, *Path(directory).parents)
             nearest = next(filter(None, (self.visible.get(str(path)) for path in above)))

@@ -1,14 +1,12 @@
-"""An asyncio event loop with virtual time, built on the `scheduler`.
+"""An asyncio event loop with virtual time, and the discrete-event scheduler on which it is built.
 
-A simulated cluster and the harness's own coroutines all run on one such loop, in one thread.
+A simulated cluster and the harness's own coroutines all run on one such loop, in one thread. Time jumps from one
+event to the next. A callback takes no time unless its process adds to `Owner.spent_ns`. Events at the same instant
+run in the order in which they were scheduled, so a run depends only on its inputs.
 
-The discrete-event scheduler under the simulator's event loop. Its time jumps from one event to the next.
-
-A callback takes no time unless its process accounts for some. Events of one instant run in the order in which they
-were scheduled, so a run depends only on its inputs.
-
-Each callback has an owner: the simulated process that scheduled it, or None for the harness and the network. The
-callbacks of a dead process never run. Those of a stopped or busy process run later, in their original order.
+Each callback has an owner, which is the simulated process that scheduled it, or None for the harness and the
+network. The callbacks of a process that has exited never run. The callbacks of a paused or busy process run later,
+in their original order. "True time" is the scheduler's time, as opposed to a machine's clock, which may drift.
 """
 
 import asyncio
@@ -26,12 +24,12 @@ from msgspec import Struct
 
 from harness.errors import HarnessError
 
-STANDSTILL = 100_000
-"""This many callbacks at one instant mean a busy loop, which ends the simulation."""
+BUSY_LOOP_CALLBACKS = 100_000
+"""If this many callbacks run at one instant, the simulation is aborted as a busy loop."""
 
 
 class ProcessExited(BaseException):
-    """The running process has died in the middle of a callback."""
+    """Raised when the running process is killed in the middle of a callback."""
 
 
 class Owner:
@@ -92,7 +90,7 @@ class Scheduler:
     def at_ns(
         self, when_ns: int, callback: Callable[..., Any], *args: Any, owner: Owner | None = None
     ) -> None:
-        """Schedule a callback at a true time. The callback can't be cancelled."""
+        """Schedule a callback at a true time. The callback cannot be cancelled."""
         due_ns = when_ns if when_ns > self.now_ns else self.now_ns
         self._put([due_ns, callback, args, None, owner])
 
@@ -106,7 +104,7 @@ class Scheduler:
         self._resume(owner)
 
     def end(self, owner: Owner) -> None:
-        """Drop the events of a dead process, and close its coroutines."""
+        """Drop the events of a process that has exited, and close its coroutines."""
         owner.dead = True
         owner.waiting.clear()
         current, self.owner = self.owner, owner
@@ -147,7 +145,7 @@ class Scheduler:
     def run(self) -> None:
         """Run events, and advance the time whenever none is ready, until `stopping` is set."""
         ready, times, due, signalled = self.ready, self._times, self._due, self.signalled
-        left = STANDSTILL
+        left = BUSY_LOOP_CALLBACKS
         while not self.stopping:
             if signalled:
                 ready.append(signalled.popleft())
@@ -158,7 +156,7 @@ class Scheduler:
                 ready.extend(due.pop(due_ns))
                 if due_ns > self.now_ns:
                     self.now_ns = due_ns
-                    left = STANDSTILL
+                    left = BUSY_LOOP_CALLBACKS
             event = ready.popleft()
             _, callback, args, context, owner = event
             if callback is None:
@@ -172,7 +170,9 @@ class Scheduler:
                 context = context or owner.context
             left -= 1
             if not left:
-                raise HarnessError(f"the simulation stands still at {self.now_ns / 1e9:.3f} s: {callback}")
+                raise HarnessError(
+                    f"the simulation is in a busy loop at {self.now_ns / 1e9:.3f} s: {callback}"
+                )
             event[CALLBACK] = None
             self.owner = owner
             try:

@@ -17,8 +17,8 @@ from harness.api.machine import Completed, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
 from nodes.backends.sim.disk_faults import DiskFaultInjector
-from nodes.backends.sim.process import CrashTrap, Program, SimulatedKernel, SimulatedProcess
-from nodes.backends.sim.random_streams import Tape
+from nodes.backends.sim.process import PendingCrash, Program, SimulatedKernel, SimulatedProcess
+from nodes.backends.sim.random_streams import RandomStreams
 
 _STORE = "nodes.reference"
 
@@ -28,16 +28,18 @@ class SimulatedMachine:
 
     directory = "/data"
 
-    def __init__(self, kernel: SimulatedKernel, address: str, tape: Tape, on_line: OnLine | None) -> None:
+    def __init__(
+        self, kernel: SimulatedKernel, address: str, streams: RandomStreams, on_line: OnLine | None
+    ) -> None:
         self.name = kernel.station.name
         self.address = address
         self.disk = kernel.disk
         self._kernel = kernel
         self._loop = kernel.loop
-        self._tape = tape
+        self._streams = streams
         self._on_line = on_line
         self._pids = itertools.count(100)
-        self._injector = DiskFaultInjector(self.disk, tape.part(f"breakage {self.name}"))
+        self._injector = DiskFaultInjector(self.disk, streams.part(f"breakage {self.name}"))
         self._drifts: dict[str, int] = {}
 
     async def directory_of(self, user: str) -> str:
@@ -60,7 +62,7 @@ class SimulatedMachine:
         env: Mapping[str, str] | None = None,
     ) -> Completed:
         """Raise NodeError: a simulated machine has no commands."""
-        raise NodeError(f"{self.name} is simulated: it can't run {argv[0]}")
+        raise NodeError(f"{self.name} is simulated: it cannot run {argv[0]}")
 
     async def put(self, local: Path, remote: str) -> None:
         self.disk.write_file(Path(remote), local.read_bytes())  # noqa: ASYNC240 - virtual time does not pass
@@ -93,7 +95,7 @@ class SimulatedMachine:
             raise NodeError(f"{self.name} has no power")
         program, rest = _program(argv)
         pid = next(self._pids)
-        rng = random.Random(self._tape.below(f"process {self.name}", 1 << 53))
+        rng = random.Random(self._streams.below(f"process {self.name}", 1 << 53))
         listeners = [each for each in (self._on_line, on_line) if each is not None]
         process = SimulatedProcess(self._kernel, name, pid, env=env or {}, on_line=listeners, rng=rng)
         self._kernel.running[pid] = process
@@ -114,12 +116,12 @@ class SimulatedMachine:
 
     async def kill(self) -> Collection[int]:
         victims = self._kernel.end_all(silently=False)
-        await self._outlast_victims()
+        await self._wait_for_last_callbacks()
         return victims
 
-    async def _outlast_victims(self) -> None:
-        """Let a fault last until the end of its victims' last callbacks, whose reports are dated ahead."""
-        if (left_ns := self._kernel.last_unexpected_exit_ns - self._loop.time_ns()) > 0:
+    async def _wait_for_last_callbacks(self) -> None:
+        """Wait for the last callbacks of killed processes, so that their events precede the end of the fault."""
+        if (left_ns := self._kernel.last_exit_ns - self._loop.time_ns()) > 0:
             await asyncio.sleep((left_ns + 1) / 1e9)
 
     async def pause(self) -> None:
@@ -137,19 +139,19 @@ class SimulatedMachine:
 
     async def cut_power(self) -> None:
         self._kernel.lose_power()
-        await self._outlast_victims()
+        await self._wait_for_last_callbacks()
 
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
-        trap = CrashTrap(point, count, self._loop.create_future(), power=power)
-        self._kernel.traps.append(trap)
+        crash = PendingCrash(point, count, self._loop.create_future(), power=power)
+        self._kernel.pending_crashes.append(crash)
         try:
             async with asyncio.timeout(within_s):
-                return await trap.sprung
+                return await crash.killed
         except TimeoutError:
-            return () if trap.sprung.cancelled() else trap.sprung.result()
+            return () if crash.killed.cancelled() else crash.killed.result()
         finally:
-            self._kernel.traps.remove(trap)
-            await self._outlast_victims()
+            self._kernel.pending_crashes.remove(crash)
+            await self._wait_for_last_callbacks()
 
     async def restore_power(self) -> None:
         self._kernel.station.powered = True
@@ -161,7 +163,7 @@ class SimulatedMachine:
         self._kernel.end_all(silently=False)
         self._kernel.markers.clear()
         self.disk.wipe()
-        await self._outlast_victims()
+        await self._wait_for_last_callbacks()
 
     async def disk_identity(self) -> str:
         return self.disk.identity
@@ -173,7 +175,7 @@ class SimulatedMachine:
         return self._injector.end(key)
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
-        return self._injector.bites()
+        return self._injector.effect_counts()
 
     async def disk_use(self, fault: DiskFault) -> int:
         return self._injector.use(fault)
@@ -218,6 +220,6 @@ class SimulatedMachine:
 def _program(argv: Sequence[str]) -> tuple[Program, tuple[str, ...]]:
     argv = [argv[0], *dropwhile(Imports.GIVEN.value.__contains__, argv[1:])]
     if argv[1:3] != ["-m", _STORE]:
-        raise NodeError(f"simulated machines can't run {argv[0]}: only `python -m {_STORE}`")
+        raise NodeError(f"simulated machines cannot run {argv[0]}: only `python -m {_STORE}`")
     program: Program = plugins.import_builtin("simulated-store")
     return program, tuple(argv[3:])

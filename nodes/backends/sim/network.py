@@ -1,14 +1,11 @@
-"""Simulated TCP: listening, connecting, closing and resetting, on top of a `Pipe` for each direction.
+"""Simulates TCP connections between simulated machines and the clients.
 
-A connection to a port where nobody listens is refused. When a process dies, its kernel closes its connections.
-When a machine loses power, its peers notice nothing.
+A connection to a port without a listener is refused. When a process exits, its kernel closes its connections. When
+a machine loses power, its peers are not notified.
 
-One direction of a connection.
-
-Bytes arrive once and in order, even if the network loses or duplicates packets.
-
-As in TCP, the first lost segment is retransmitted after a timeout, and the others follow once it has arrived.
-There is no fast retransmit and no window.
+Each direction of a connection is a `Pipe`. Bytes arrive once and in order, even if the network drops or duplicates
+packets. As in TCP, the first lost segment is retransmitted after a timeout, and the other lost segments follow
+once it has arrived. There is no fast retransmit and no window.
 """
 
 import asyncio
@@ -33,7 +30,7 @@ HEADER_BYTES = 60
 
 
 class Station:
-    """A machine, or the clients' host, on the network. Without power, a station does not answer."""
+    """A host on the network: a machine, or the host of the clients. Without power, it does not answer."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -69,7 +66,7 @@ class _Segment(Struct, eq=False):
 
 
 class Pipe:
-    """The segments on their way to the station `to`. `unread` counts their bytes."""
+    """One direction of a connection, leading to the station `to`. `unread` counts the bytes in flight."""
 
     def __init__(self, scheduler: Scheduler, link: PacketLink, to: Station) -> None:
         self._scheduler = scheduler
@@ -243,7 +240,7 @@ class Endpoint(asyncio.Transport):
             self.protocol.connection_lost(error)
 
     def died(self, *, silently: bool) -> None:
-        """Close because the process has died. With `silently`, the peer notices nothing."""
+        """Close this end because its process has exited. With `silently`, the peer is not notified."""
         self.gone = True
         if silently:
             self.pipe.forget()
@@ -272,7 +269,7 @@ class ListeningSocket:
 
 
 class TcpNetwork:
-    """All connections of a cluster: the loop's `Internet`."""
+    """All connections of a cluster. This class implements the event loop's `Internet`."""
 
     def __init__(
         self, loop: VirtualLoop, links: PacketNetwork, station_of: Callable[[Owner | None], Station]
@@ -380,7 +377,7 @@ class TcpNetwork:
         return dict(sorted(found.items()))
 
     def died(self, owner: Owner, *, silently: bool) -> None:
-        """Close the sockets of a dead process. `silently` means that its machine has lost power."""
+        """Close the sockets of a process that has exited. With `silently`, its peers are not notified."""
         for endpoint in self._endpoints.pop(owner, {}):
             endpoint.died(silently=silently)
         for key, listener in list(self.listeners.items()):

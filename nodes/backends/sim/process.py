@@ -1,9 +1,7 @@
-"""The processes of a simulated machine, and the kernel that they share.
+"""The processes of a simulated machine, and the kernel and clock that they share.
 
-A process is a coroutine that sees only its own machine's clock, disk and network. Time passes while it waits for
-the disk, and it can die at any step.
-
-A machine's clock: the true time with drift, and with jumps of the wall clock.
+A process is a coroutine that sees only its own machine's clock, disk and network. Virtual time passes while it
+waits for the disk, and it can be crashed at any write, flush or send.
 """
 
 import asyncio
@@ -20,7 +18,7 @@ from nodes.backends.links import MS
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.loop import Owner, ProcessExited
 from nodes.backends.sim.network import Station, TcpNetwork
-from nodes.backends.sim.random_streams import Tape
+from nodes.backends.sim.random_streams import RandomStreams
 
 T = TypeVar("T")
 
@@ -58,7 +56,7 @@ class SimulatedProcess(Owner):
         self.last_line = ""
         self.awaited = False
         self.suppress: Callable[[bytes], bool] | None = None
-        """Returns True for each line of `report` that must be left out."""
+        """A filter that returns True for each node event that `report` must not print."""
         self.name = name
         self._on_line = tuple(on_line)
         self.returncode: int | None = None
@@ -90,7 +88,7 @@ class SimulatedProcess(Owner):
     # Start and exit
 
     def terminate(self) -> None:
-        """Send SIGTERM. A paused process gets it when it wakes."""
+        """Send SIGTERM. A paused process receives it when it is resumed."""
         self.awaited = True
         self._scheduler.run_as(self, self._on_terminate)
 
@@ -108,10 +106,10 @@ class SimulatedProcess(Owner):
         self._scheduler.run_as(self, lambda: self._loop.create_task(main()))
 
     def exited(self, status: int) -> None:
-        """Release the resources of the process, and wake those who wait for it."""
+        """Release the resources of the process, and wake the tasks that wait for its exit."""
         self.returncode = status
         done_ns = max(self.busy_until_ns, self._scheduler.now_ns + self.spent_ns)
-        self.kernel.last_unexpected_exit_ns = max(self.kernel.last_unexpected_exit_ns, done_ns)
+        self.kernel.last_exit_ns = max(self.kernel.last_exit_ns, done_ns)
         self._scheduler.end(self)
         self.kernel.disk.release(self.key)
         self._ended.set()
@@ -161,12 +159,12 @@ class SimulatedProcess(Owner):
         self._scheduler.at_ns(self._jobs_end_ns, self._unless_stalled, carry_out, owner=self)
 
     def _unless_stalled(self, finish: Callable[[], None]) -> None:
-        """Finish the work of a background thread, in its order, as soon as the disk stalls no flushes."""
+        """Call `finish` as soon as flushes are not stalled, after any background work that was queued earlier."""
         self._unfinished.append(finish)
         self.catch_up()
 
     def catch_up(self) -> None:
-        """Finish the background work that has waited for the disk. Call this as the process."""
+        """Finish the background work that a flush stall has delayed. Call this in a callback of this process."""
         while self._unfinished and not self.kernel.stalls.active:
             self._unfinished.pop(0)()
 
@@ -190,7 +188,7 @@ class SimulatedProcess(Owner):
             listener(at_ns, line)
 
     def log(self, line: str) -> None:
-        """Print a line to standard error. The cleanup of a dead process prints nothing."""
+        """Print a line to standard error, unless the process has already exited."""
         if self.returncode is not None:
             return
         self.last_line = line
@@ -203,43 +201,46 @@ class SimulatedProcess(Owner):
         """Do nothing: there are no threads."""
 
     def _step(self, call: str, path: Path | None) -> None:
-        """Account for the time of a disk call, and die here if a crash is due."""
+        """Account for the duration of a disk call, and crash here if this is the crash point."""
         if self.dead:
             raise ProcessExited
         if call == "write":
-            if self.kernel.traps:
+            if self.kernel.pending_crashes:
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                if self.kernel.stalls.active:  # a callback can't wait half-way for an unknown time
+                if self.kernel.stalls.active:  # a synchronous callback cannot wait for the stall to end
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
             self.reach(Point.FLUSH)
 
     def about_to_send(self, *, to_client: bool) -> None:
-        if self.kernel.traps or self.dead:
+        if self.kernel.pending_crashes or self.dead:
             self.reach(Point.REPLY if to_client else Point.SEND)
 
     def reach(self, point: Point) -> None:
-        """Pass a crash point. Raises ProcessExited if the process does not survive it."""
-        if self.kernel.traps:
+        """Record that a crash point was reached. Raises ProcessExited if the process crashes there."""
+        if self.kernel.pending_crashes:
             self.kernel.reached(point)
         if self.dead:
             raise ProcessExited
 
 
 @dataclass(eq=False)
-class CrashTrap:
-    """A crash that is due when processes have reached `point` `count` times. `sprung` gets the victims' ids."""
+class PendingCrash:
+    """A crash that happens when processes have reached `point` `count` times.
+
+    The future `killed` then receives the ids of the killed processes.
+    """
 
     point: Point
     count: int
-    sprung: "asyncio.Future[tuple[int, ...]]"
+    killed: "asyncio.Future[tuple[int, ...]]"
     power: bool
 
-    def springs(self, point: Point) -> bool:
+    def is_due(self, point: Point) -> bool:
         """Count a step, and return whether the crash is due."""
-        if self.point not in (point, Point.ANY) or self.sprung.done():
+        if self.point not in (point, Point.ANY) or self.killed.done():
             return False
         self.count -= 1
         return not self.count
@@ -249,25 +250,30 @@ class SimulatedKernel:
     """The processes of one machine and the hardware that they share. Their standard error goes to `logs`."""
 
     def __init__(
-        self, name: str, net: TcpNetwork, tape: Tape, logs: Path, on_unexpected_exit: OnUnexpectedExit | None
+        self,
+        name: str,
+        net: TcpNetwork,
+        streams: RandomStreams,
+        logs: Path,
+        on_unexpected_exit: OnUnexpectedExit | None,
     ) -> None:
         self.loop = net.loop
         self.station = Station(name)
-        self.disk = SimulatedDisk(tape.part(f"disk {name}"))
+        self.disk = SimulatedDisk(streams.part(f"disk {name}"))
         self.clock = MachineClock()
         self.markers: set[str] = set()
         self.running: dict[int, SimulatedProcess] = {}
-        self.traps: list[CrashTrap] = []
-        self.last_unexpected_exit_ns = 0
+        self.pending_crashes: list[PendingCrash] = []
+        self.last_exit_ns = 0
         self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
-        self.mean_flush_ns = tape.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
-        self._disk_times = tape.stream(f"disk times {name}")
+        self.mean_flush_ns = streams.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
+        self._disk_times = streams.stream(f"disk times {name}")
         self._net = net
         self._logs = logs
         self._on_unexpected_exit = on_unexpected_exit
 
     def end(self, process: SimulatedProcess, status: int) -> None:
-        """End one process, and report its death unless somebody waits for it."""
+        """End one process, and report an unexpected exit unless the exit was awaited or requested."""
         if self.running.pop(process.pid, None) is None:
             return
         self._net.died(process, silently=False)
@@ -285,7 +291,7 @@ class SimulatedKernel:
             )
 
     def end_all(self, *, silently: bool) -> tuple[int, ...]:
-        """Kill all processes and return their ids. With `silently`, their peers notice nothing."""
+        """Kill all processes and return their ids. With `silently`, their peers are not notified."""
         victims, self.running = self.running, {}
         for process in victims.values():
             self._net.died(process, silently=silently)  # first, so that its cleanup sends nothing
@@ -307,15 +313,15 @@ class SimulatedKernel:
             self.loop.scheduler.run_as(process, process.catch_up)
 
     def reached(self, point: Point) -> None:
-        """Crash if a trap is due at the point that a process has reached."""
-        for trap in self.traps:
-            if trap.springs(point):
+        """Crash the machine if a `PendingCrash` is due at the point that a process has just reached."""
+        for crash in self.pending_crashes:
+            if crash.is_due(point):
                 victims = tuple(self.running)
-                if trap.power:
+                if crash.power:
                     self.lose_power()
                 else:
                     self.end_all(silently=False)
-                trap.sprung.set_result(victims)
+                crash.killed.set_result(victims)
                 return
 
     def log(self, name: str, line: str) -> None:
@@ -367,7 +373,7 @@ class MachineClock:
         return -(-delay_ns * MILLION // (MILLION + self._drift_ppm))
 
     def set_drift(self, ppm: int, true_ns: int) -> None:
-        """Let the clock run `ppm` millionths too fast from now on (negative: too slow)."""
+        """Make the clock run `ppm` parts per million too fast from now on, or too slow if `ppm` is negative."""
         assert ppm > -MILLION, "a clock does not run backwards"
         self._base_ns, self._since_ns = self.read_ns(true_ns), true_ns
         self._drift_ppm = ppm

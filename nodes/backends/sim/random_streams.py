@@ -1,7 +1,7 @@
-"""The only source of randomness in a simulation: named streams of random numbers.
+"""Named streams of random numbers, which are the only source of randomness in a simulation.
 
-Each stream stays the same when another part of the simulation draws more or fewer numbers. A run with one
-operation removed therefore resembles the original run, and shrinking relies on that.
+A stream is unaffected by how many numbers other parts of the simulation draw. A run with one operation removed
+therefore resembles the original run, which shrinking relies on. Renaming a stream changes the run for every seed.
 """
 
 import random
@@ -13,16 +13,16 @@ from harness.randomness import derive
 T = TypeVar("T")
 
 
-class Tape:
-    """The streams of one run, made from its seed."""
+class RandomStreams:
+    """The random streams of one run, all derived from its seed."""
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
         self._streams: dict[str, random.Random] = {}
 
-    def part(self, name: str) -> "Tape":
-        """Return an independent tape for a part of the simulation."""
-        return Tape(derive(self._seed, "part", name))
+    def part(self, name: str) -> "RandomStreams":
+        """Return an independent set of streams for a part of the simulation."""
+        return RandomStreams(derive(self._seed, "part", name))
 
     def stream(self, name: str) -> random.Random:
         """Return the stream with this name, creating it on first use."""

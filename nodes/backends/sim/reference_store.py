@@ -1,10 +1,9 @@
-"""Runs the reference store's own code as a program of simulated machines.
+"""Runs the reference store on a simulated machine, and reports which of its log entries are really durable.
 
-Reads from a simulated disk which log entries of the reference store are really durable.
-
-A buggy node may report an entry as flushed too early. The simulator therefore suppresses the node's own reports of
-that, and reports each entry at the instant when a power cut can no longer destroy it. The simulator does trust the
-node's reports of truncation, so an entry that becomes durable only after its truncation is not reported.
+A buggy node may report an entry as flushed too early. The simulator therefore suppresses the node's own `stored`
+events for the disk. Instead it watches the simulated disk, and emits an event at the instant when an entry would
+survive a power cut. The simulator does trust the node's `truncated` events, so it does not report an entry that
+becomes durable only after it was truncated.
 """
 
 import json
@@ -25,7 +24,7 @@ from nodes.source_code import OWN_CODE, load
 
 
 async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
-    """Run a node with the options of `python -m nodes.reference`, and the code that PYTHONPATH names."""
+    """Run a node with the options of `python -m nodes.reference`, loading the store's code from PYTHONPATH."""
     code = process.env.get("PYTHONPATH", OWN_CODE)
     settings, directory = _parse(code, tuple(argv))
     _watch_log(process)
@@ -70,7 +69,7 @@ class LogWatch:
         disk.watcher = self._durable
 
     def replaces(self, printed: bytes) -> bool:
-        """Read a line of the node's output. Return True if this watch's own reports replace the line."""
+        """Inspect a line of the node's output, and return True if this watch emits its own events instead."""
         if printed.startswith(_TRUNCATED):
             event = json.loads(printed)
             self._truncated.append((event["epoch"], event["first"], event["last"]))
@@ -119,7 +118,7 @@ def _extend(found: list[Range], epoch: int, index: int) -> None:
 
 
 def _cut(found: list[Range], after: int) -> None:
-    """Remove the entries that a later mark in the same segment truncates."""
+    """Remove the entries after the index `after`, which a truncation record in the same segment has discarded."""
     while found and found[-1][2] > after:
         epoch, first, _ = found.pop()
         if first <= after:
@@ -127,7 +126,7 @@ def _cut(found: list[Range], after: int) -> None:
 
 
 def line(entries: Range, at_ns: int) -> bytes:
-    """Return a report of durable entries in the store's own format."""
+    """Return a `stored` event for durable entries, in the store's own format."""
     epoch, first, last = entries
     return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (
         at_ns, epoch, first, last

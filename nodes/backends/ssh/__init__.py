@@ -1,1 +1,1 @@
-"""The backend `ssh`: the user's own hosts, each operated by an agent."""
+"""The backend `ssh`, which uses the user's own hosts as machines. An agent runs on each host."""

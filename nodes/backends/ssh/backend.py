@@ -15,10 +15,7 @@ _FAULT_SCENARIOS = (
 
 
 class SshBackend(Backend):
-    """The user's hosts, over SSH.
-
-    It imports paramiko only when needed.
-    """
+    """Runs clusters on the user's hosts over SSH. paramiko is imported only when it is needed."""
 
     def __init__(self, hosts: Hosts | None = None) -> None:
         self._hosts = hosts
@@ -28,7 +25,7 @@ class SshBackend(Backend):
 
     def default_matrix(self) -> DefaultMatrix:
         why = (
-            "Acked does not make the disks of your hosts fail, so it leaves out the failures that need that."
+            "Acked does not inject disk faults on your hosts, so it leaves out the scenarios that need them."
         )
         return DefaultMatrix(fault_scenarios=_FAULT_SCENARIOS, why=why)
 

@@ -1,10 +1,8 @@
-"""The channel to a remote agent: calls and events that survive a broken connection.
+"""Uploads and starts the agent on a remote host, and carries calls and events to and from it over SSH.
 
-The channel keeps one connection open. If that connection breaks or stays silent for QUIET_S, the channel
-reconnects with back-off, and `nodes.agent.protocol` delivers the pending messages exactly once. After GONE_S
-without a connection the machine is lost for good, and every call raises NodeError.
-
-One SSH connection to an agent: sends the agent's code, starts it, and carries frames in two threads.
+`SshTransport` is a single SSH connection. `AgentChannel` keeps one such connection open. If the connection breaks
+or is silent for QUIET_S, the channel reconnects with backoff, and `nodes.agent.protocol` delivers the pending
+messages exactly once. After GONE_S without a connection, the channel gives up, and every call raises NodeError.
 """
 
 import asyncio
@@ -170,7 +168,7 @@ class _Handshake:
     def _answer_sudo(self) -> None:
         if _SUDO_PROMPT in self._err:
             if self._password is None or self._password_sent:
-                raise NodeError(f"sudo refuses the password of {SUDO_PASSWORD}")
+                raise NodeError(f"sudo rejected the password in {SUDO_PASSWORD}")
             self._channel.sendall(self._password.encode() + b"\n")
             self._password_sent, self._err = True, b""
 
@@ -193,15 +191,15 @@ class _Handshake:
         if self._host.sudo and (not line or "sudo" in line):
             fix = "" if self._password_sent else f"; allow it without a password, or set {SUDO_PASSWORD}"
             return f"sudo is refused: {reason}{fix}"
-        return f"the agent can't be started: {reason}"
+        return f"the agent cannot be started: {reason}"
 
 
 HEARTBEAT_S = 1.0
 GREET_S = 30.0
-"""The least time that an agent gets to start and to answer the hello."""
+"""The minimum time that an agent is given to start and to answer the hello."""
 QUIET_S = 8.0
 GONE_S = 30.0
-"""Less than the agent's patience, after which the host heals itself."""
+"""This must be less than `patience_s`, after which a disconnected agent cleans up its host and exits."""
 CALL_S = 120.0
 _CLOCK_TRIES = 4
 _FAST_ROUND_TRIP_NS = 1_000_000
@@ -251,9 +249,7 @@ class AgentConnection:
         if why := self.greeting.get("refused"):
             self.transport.finish()  # so that no process of this connection stays on the host
             await self.ends_within(_LEAVE_S)
-            raise NodeError(
-                f"{name}: {why}; it is free again once that run ends or its patience_s has passed"
-            )
+            raise NodeError(f"{name}: {why}; wait until that run ends or its patience_s has passed")
         return self.greeting
 
     def _receive(self, at_ns: int, frame: Frame) -> None:
@@ -309,7 +305,7 @@ class AgentChannel:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def open(self) -> None:
-        """Connect to a new agent and compare its clock with ours; raises NodeError."""
+        """Connect to a new agent and measure the offset of its clock; raises NodeError."""
         await self._join()
         self._gone = None
         await self._compare_clocks(max(GREET_S, self._patience_s))
@@ -355,7 +351,7 @@ class AgentChannel:
         except TimeoutError as error:
             raise NodeError(f"{self._name}: no reply to {request['call']} in {timeout_s:g} s") from error
         except FrameError as error:
-            raise NodeError(f"{self._name}: {request['call']} can't be sent: {error}") from error
+            raise NodeError(f"{self._name}: {request['call']} cannot be sent: {error}") from error
         finally:
             del self._pending[number]
 
@@ -409,7 +405,7 @@ class AgentChannel:
 
     async def _heartbeat(self) -> None:
         while self._gone is None:
-            with suppress(NodeError):  # `_keep_connected` decides whether the machine is lost
+            with suppress(NodeError):  # `_keep_connected` decides when to give up on the machine
                 await self._compare_clocks(QUIET_S)
             if (
                 self._connection is not None
@@ -460,7 +456,7 @@ class _Proxy:
 
 
 def clock_sample(monotonic_ns: int, boot_id: str, *, sent_ns: int, received_ns: int) -> ClockSample:
-    """Compare a remote clock with ours, given that it was read between `sent_ns` and `received_ns`."""
+    """Return the offset of a remote clock that was read between the local times `sent_ns` and `received_ns`."""
     middle_ns, error_ns = (sent_ns + received_ns) // 2, (received_ns - sent_ns + 1) // 2
     return ClockSample(at_ns=middle_ns, ahead_ns=monotonic_ns - middle_ns, error_ns=error_ns, start=boot_id)
 
@@ -480,6 +476,6 @@ async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
 
 
 def _remote_error(name: str, kind: str, text: str) -> AckedError:
-    """Rebuild an error of the agent. Its DirectoryError becomes a NodeError, because it is not about our directory."""
+    """Recreate an error of the agent. A DirectoryError becomes a NodeError, because the directory is remote."""
     known = {"NodeError": NodeError, "DirectoryError": NodeError, "MissingError": MissingError}
     return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

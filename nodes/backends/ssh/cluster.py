@@ -1,8 +1,6 @@
-"""A cluster of SSH machines: the user's hosts, each with an agent, for the duration of one run.
+"""The machines and the cluster of the backend `ssh`. Each machine is a remote host that runs an agent.
 
-An SSH machine: the agent's service over a channel, plus uploads and the host's clocks.
-
-Cleans hosts after a run whose harness may be long gone (`acked cluster clean`).
+`evict` implements `acked cluster clean`, which cleans up hosts after a run whose harness has crashed.
 """
 
 import asyncio
@@ -85,9 +83,9 @@ class SshMachine(AgentMachine):
                 async with self._without_stalls():
                     await self.host.put_upload(upload, remote, os.fstat(file.fileno()).st_mode)
         except OSError as error:
-            raise HarnessError(f"{local}: can't be read: {error.strerror or error}") from error
+            raise HarnessError(f"{local}: cannot be read: {error.strerror or error}") from error
         except NodeError:
-            with suppress(NodeError):  # the machine is gone, as the first error says
+            with suppress(NodeError):  # the machine is unreachable, which the first error already reports
                 await self.host.remove_upload(upload)
             raise
         await self.host.remove_upload(upload)
@@ -107,11 +105,11 @@ class SshMachine(AgentMachine):
 
 
 _ELSEWHERE: Mapping[type, str | Elsewhere] = {
-    Cloggable: Elsewhere("the network between hosts can't hold packets back", ["sim"]),
-    ResetsConnections: Elsewhere("connections between hosts can't be reset", ["sim"]),
-    FaultyDisk: Elsewhere("the disks of hosts can't be made to fail", ["sim", "vagrant"]),
-    StallsFlushes: Elsewhere("the disks of hosts can't stall their flushes", ["sim", "local", "vagrant"]),
-    CrashPoints: Elsewhere("processes on hosts can't be crashed at a chosen step", ["sim"]),
+    Cloggable: Elsewhere("the network between hosts cannot queue packets", ["sim"]),
+    ResetsConnections: Elsewhere("connections between hosts cannot be reset", ["sim"]),
+    FaultyDisk: Elsewhere("the disks of hosts cannot be made to fail", ["sim", "vagrant"]),
+    StallsFlushes: Elsewhere("the disks of hosts cannot stall their flushes", ["sim", "local", "vagrant"]),
+    CrashPoints: Elsewhere("processes on hosts cannot be crashed at a chosen step", ["sim"]),
 }
 _ANSWER_S = 2.0
 _CHECK_S = 10.0
@@ -120,14 +118,14 @@ MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMach
 
 
 class SshCluster(HostNetwork):
-    """Hosts as machines (`Cluster`, `Watched`). `missing` and `exposed` are complete after `up`."""
+    """A `Cluster` of remote hosts (also `Watched`). `missing` and `exposed` are complete only after `up`."""
 
     backend = "ssh"
 
     def __init__(self, config: ClusterConfig, hosts: Hosts, make: MakeMachine = SshMachine) -> None:
         if len(hosts.hosts) < len(config.names):
             raise UsageError(
-                f"{len(config.names)} nodes need as many hosts, and {len(hosts.hosts)} are named"
+                f"{len(config.names)} nodes need as many hosts, but only {len(hosts.hosts)} were given"
             )
         self._ports = dict(config.ports)
         self.missing = {capability.__name__: why for capability, why in _ELSEWHERE.items()}
@@ -143,7 +141,7 @@ class SshCluster(HostNetwork):
         super().__init__({name: machine.host for name, machine in self.machines.items()})
 
     async def up(self) -> None:
-        """Start the agents, find addresses at which all hosts meet, and boot the machines; raises NodeError."""
+        """Start the agents, choose addresses that all hosts can reach, and boot the machines; raises NodeError."""
         machines, port = self.machines, self._hosts.probe_port
         await together(map(self._open, machines.values()))
         facts = await together(machine.host.facts(port) for machine in machines.values())
@@ -228,9 +226,9 @@ class SshCluster(HostNetwork):
             )
 
     async def _check_management(self) -> None:
-        """Isolate all machines briefly, to prove that partitions work and can't cut off an agent.
+        """Isolate all machines briefly, to verify that partitions work and do not disconnect any agent.
 
-        Raises NodeError. A host whose agent was cut off heals itself after `patience_s`.
+        Raises NodeError. An agent that was disconnected cleans up its host after `patience_s`.
         """
         key = "check of the management path"
         await self.cut(key, list(itertools.permutations([*self.machines, CLIENTS], 2)))
@@ -246,11 +244,11 @@ class SshCluster(HostNetwork):
                 await machine.host.clock()
         except (AckedError, TimeoutError) as error:
             raise NodeError(
-                f"{name}: a partition cuts off its agent, so the partition could not be healed; give the "
-                "machines a network of their own (`address`), apart from the one for SSH"
+                f"{name}: a partition disconnects its agent and so could not be healed; give the "
+                "machines a network (`address`) that is separate from the one for SSH"
             ) from error
         if await self.reach(CLIENTS, name):
-            raise NodeError(f"{name} is not cut off by its firewall: {machine.address} still answers")
+            raise NodeError(f"{name} is not isolated by its firewall: {machine.address} still answers")
 
 
 async def _address_hint(login: Login) -> AddressHint:
@@ -268,7 +266,7 @@ _END_S = 60.0
 
 
 async def evict(hosts: Hosts) -> Mapping[str, str]:
-    """Heal and clean all hosts. Return for each host what failed or is left, or an empty string."""
+    """Clean up all hosts. Return for each host a description of what failed or remains, or an empty string."""
     logins = {host.destination: Login(host.destination, host, hosts) for host in hosts.hosts}
     with ThreadPoolExecutor(MAX_LOGINS, "ssh login") as threads:
         problems = await asyncio.gather(*(_evict(login, threads) for login in logins.values()))
@@ -276,7 +274,10 @@ async def evict(hosts: Hosts) -> Mapping[str, str]:
 
 
 async def _evict(login: Login, threads: Executor) -> str:
-    """End agents until a fresh one reports its inspection of the host. A closed connection proves nothing."""
+    """Stop the host's agents until a new agent has inspected the host and reports what remains.
+
+    A closed connection alone does not show that the cleanup succeeded.
+    """
     loop, name, leftovers = asyncio.get_running_loop(), login.host.destination, None
     try:
         async with asyncio.timeout(_END_S):

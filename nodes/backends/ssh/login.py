@@ -1,15 +1,10 @@
-"""Logs in to a host like OpenSSH's client: with its configuration, keys and agent, and a check of the host key.
+"""Logs in to a host as the OpenSSH client does, using its configuration, keys and agent.
 
-These calls block. Each failure is a NodeError of one line that says what to do. Passwords come from the
-environment and are stored nowhere else.
+Host keys are checked against the known_hosts files of the cluster and of the user. An unknown host is refused
+unless the user allows trust on first use. A changed key is always refused.
 
-Connects to the first address of a host that answers (RFC 8305, "happy eyeballs").
-
-A name may resolve to several IPv4 and IPv6 addresses, and a firewall may silently drop the packets to some.
-
-Checks host keys against the known_hosts files of the cluster and of the user.
-
-An unknown host is refused, unless the user allows trust on first use. A changed key is always refused.
+All calls block. Each failure raises a NodeError with a one-line message. Passwords are read from the environment
+and are never stored.
 """
 
 import errno
@@ -87,7 +82,7 @@ class Login:
             config.load_ssh_config()
         except (OSError, paramiko.SSHException) as error:
             raise UsageError(
-                f"{self._hosts.ssh_config or '~/.ssh/config'}: can't be read: {error}"
+                f"{self._hosts.ssh_config or '~/.ssh/config'}: cannot be read: {error}"
             ) from error
         return fabric.Connection(
             self.host.host,
@@ -120,7 +115,7 @@ class Login:
 
 
 def _dial_first_hop(first: fabric.Connection) -> None:
-    """Open the TCP connection ourselves, because paramiko gives up at the first silent address."""
+    """Open the TCP connection here, because paramiko gives up at the first address that does not answer."""
     sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
     first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
 
@@ -152,7 +147,7 @@ def _explain(error: Exception, connection: fabric.Connection, files: list[Path])
         case TimeoutError():
             return f"no answer from {place} within {_CONNECT_S} s"
         case OSError():
-            return f"{place} can't be reached: {error.strerror or error}"
+            return f"{place} cannot be reached: {error.strerror or error}"
         case Failure():
             return f"the proxy for {place} failed: {error}"
     return f"no connection to {place}: {error or type(error).__name__}"
@@ -163,7 +158,10 @@ _HEAD_START_S = 0.25
 
 
 def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
-    """Return a blocking socket. Raises TimeoutError, or OSError with the outcome for each address."""
+    """Connect to the first address of a host that answers (RFC 8305, "happy eyeballs").
+
+    Return a blocking socket. Raises TimeoutError, or OSError with the outcome for each address.
+    """
     untried = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     deadline = time.monotonic() + limit_s
     failed: dict[str, int] = {}
@@ -234,7 +232,7 @@ class _UnknownHostPolicy(paramiko.MissingHostKeyPolicy):
             with _file_lock, self._own.open("a") as file:
                 file.write(f"{hostname} {key.get_name()} {key.get_base64()}\n")
         except OSError as error:
-            raise DirectoryError(f"{self._own}: can't be written: {error.strerror or error}") from error
+            raise DirectoryError(f"{self._own}: cannot be written: {error.strerror or error}") from error
 
 
 def trust(client: paramiko.SSHClient, files: Sequence[Path], *, own: Path, accept_new: bool) -> None:

@@ -1,12 +1,10 @@
-"""Partitions and packet faults between remote hosts.
+"""Chooses the addresses of remote hosts, and injects partitions and packet faults between them.
 
-The receiver of a link drops or shapes its packets, and counts them. For a link to the clients the sender does
-that, because Acked changes nothing on the host where it runs.
+A host may have several addresses, so each is probed to find one that the other hosts and the clients can reach.
+Addresses that several hosts have in common, such as that of a container bridge, are ignored.
 
-Chooses the address at which the other hosts and the clients reach each host.
-
-A host has several addresses, and only a test shows which of them the others can reach. Some addresses identify no
-host at all: a container bridge has the same address everywhere.
+The receiving host of a link drops or shapes its packets, and counts them. For a link to the clients, the sending
+host does so, because Acked changes nothing on the host where the harness runs.
 """
 
 import asyncio
@@ -50,11 +48,14 @@ class HostAddresses(NamedTuple):
 
 
 class AddressMap(NamedTuple):
-    """By machine: its chosen address, all addresses it may send from, and the clients' address as it sees it."""
+    """The addresses of a cluster. Each field is keyed by machine name."""
 
     address: Mapping[str, str]
+    """The address that was chosen for the machine."""
     machines: Mapping[str, frozenset[str]]
+    """All addresses from which the machine may send."""
     clients: Mapping[str, str]
+    """The clients' address, as the machine sees it."""
 
     @property
     def everyone(self) -> frozenset[str]:
@@ -67,7 +68,7 @@ def list_candidates(facts: Sequence[HostFacts], hints: Sequence[AddressHint]) ->
     owners = Counter(address for host in facts for address in set(host["addresses"]))
     for host, (named, explicit) in zip(facts, hints, strict=True):
         own = [address for address in host["addresses"] if owners[address] == 1]
-        # A named address that the host does not have belongs to a router, and few systems can listen on that.
+        # A resolved address that the host lacks belongs to a router. It comes last, as servers cannot bind it.
         ranked = dict.fromkeys([*(address for address in own if address in named), *own, *named])
         yield HostAddresses(host["identity"], frozenset(own), named if explicit else tuple(ranked))
 
@@ -75,9 +76,9 @@ def list_candidates(facts: Sequence[HostFacts], hints: Sequence[AddressHint]) ->
 async def choose_addresses(
     agents: Mapping[str, HostService], hosts: Mapping[str, HostAddresses], *, ip: int, port: int
 ) -> AddressMap:
-    """Probe from all hosts and from here, and choose addresses that everybody reaches.
+    """Probe from all hosts and from the harness, and choose addresses that all of them can reach.
 
-    With `ip` 4, IPv6 is the fallback. Raises NodeError that names who can't reach whom, or who shares an address.
+    If `ip` is 4, IPv6 is the fallback. Raises NodeError if a host is unreachable or two hosts share an address.
     """
     names = list(hosts)
     few = len(names) <= _ALL_PAIRS_UP_TO
@@ -109,7 +110,7 @@ async def choose_addresses(
 
 
 def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
-    """Build the map; raises NodeError if two places share an address, because a cut could not separate them."""
+    """Build the map; raises NodeError if two hosts share an address, because no partition could separate them."""
     seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
     clients = {name: seen[CLIENTS, name] for name in hosts}
     machines = {}
@@ -134,8 +135,8 @@ def _explain(failed: Sequence[Link], addresses: Mapping[str, str], port: int) ->
     for source, target in failed:
         if source == CLIENTS:
             return (
-                f"{target} can't be reached from here at {addresses[target]}, port {port}; the clients run "
-                "here, so let them through, or name another `address` of the host"
+                f"{target} cannot be reached from here at {addresses[target]}, port {port}; the clients run "
+                "here, so open the firewall for them, or set another `address` for the host"
             )
     pairs = ", ".join(f"{source} - {target} ({addresses[target]})" for source, target in failed[:8])
     return f"no answer on port {port} between {pairs}: open the hosts' firewalls, or name other addresses"
@@ -162,7 +163,7 @@ class HostNetwork(KeyedSwitch):
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
 
     async def host_down(self, name: str) -> None:
-        """Stop calling a host that has lost power, and with it its rules. Its last known counts stay."""
+        """Stop calling a host that has lost power, which also erased its rules. Its last known counts are kept."""
         async with self._changing, self._shaping:
             self._online.discard(name)
             self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
@@ -246,7 +247,7 @@ class HostNetwork(KeyedSwitch):
         ]
 
     def _peers(self, link: Link) -> list[str]:
-        """Return the addresses by which the owner of a link knows its other end."""
+        """Return the addresses of a link's other end, as seen by the machine that filters the link."""
         if CLIENTS in link:
             return [self.addresses.clients[_owner(link)]]
         return sorted(self.addresses.machines[link[0]])

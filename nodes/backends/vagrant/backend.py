@@ -1,12 +1,8 @@
-"""The entry point of the backend `vagrant`.
+"""The entry point of the backend `vagrant`: checks the host, tests KVM, and finds or builds a Vagrant box.
 
-Turns a wish for virtual machines into their settings: checks the host, tries KVM, and finds or builds a box.
-
-Tests whether this host's KVM is usable. Being able to open `/dev/kvm` does not prove that.
-
-A host that is itself a virtual machine may offer KVM without hardware support. Guests start there, but their
-kernels run a thousand times too slowly. So a guest of 512 bytes runs twice, emulated and with KVM. KVM is usable
-if it is faster.
+Being able to open `/dev/kvm` does not mean that KVM is usable. A host that is itself a virtual machine may offer
+KVM without hardware support, and guests then run about a thousand times too slowly. `probe` therefore runs a
+512-byte guest twice, once emulated and once with KVM. KVM counts as usable if it is faster than emulation.
 """
 
 import asyncio
@@ -46,10 +42,10 @@ _EMULATED_FAULT_SCENARIOS = (
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
-"""A client logs in anew after each timeout, and an emulated server needs seconds for the logins of all."""
+"""A client reconnects after each timeout, and an emulated server needs seconds to log in all clients."""
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
-"""More operations would leave a machine's one processor no time for Acked's commands."""
+"""At a higher rate, a machine's single CPU would have no time left for Acked's commands."""
 
 
 class VagrantBackend(Backend):
@@ -63,7 +59,7 @@ class VagrantBackend(Backend):
     def default_matrix(self) -> DefaultMatrix:
         vms = lifecycle.existing()
         if vms.settings.emulate if vms else not probe().usable:
-            why = "Without KVM, only these run by default. --mode and --scenario choose others."
+            why = "Without KVM, only these run by default. Use --mode and --scenario to choose others."
             return DefaultMatrix(
                 fault_scenarios=_EMULATED_FAULT_SCENARIOS,
                 time_limit_s=_TIME_LIMIT_S,
@@ -112,10 +108,10 @@ def _require(nodes: int) -> VirtualMachines:
 
 @contextmanager
 def _temporary(nodes: int, say: OnProgress) -> Iterator[None]:
-    """Bring machines up, and remove them at the end. A failure of that must not cost the caller its verdict."""
+    """Start temporary machines and remove them at the end. A failed removal is printed, not raised."""
     begun = time.monotonic()
     wanted = replace(prepare(nodes, say), temporary=True)
-    lifecycle.remove(say)  # what a killed command has left
+    lifecycle.remove(say)  # a killed command may have left machines behind
     try:
         say(f"Starting {nodes} virtual machines. Acked removes them when this command ends.")
         asyncio.run(VirtualMachines(wanted, settings.cluster_directory()).up(lambda _: None))
@@ -132,20 +128,20 @@ QEMU = "qemu-system-x86_64"
 DEVICE = Path("/dev/kvm")
 
 _ROUNDS = 1 << 28
-"""This many iterations take an emulator a second, and a real processor a tenth of that."""
+"""This many iterations take about 1 s when emulated, and about 0.1 s on a real processor."""
 _EXITS = 4096
 """How often the guest exits to the host. That takes 0.2 s, even with nested virtualization."""
 _DONE = 0x10
 _EMULATION_LIMIT_S = 120.0
 _LEAST_LIMIT_S = 2.0
-"""The least time that KVM gets. A busy host may need that long to start a program."""
+"""The minimum timeout for the run with KVM. A busy host may need this long to start a program."""
 
 
 class GuestRun(NamedTuple):
     """How long the guest ran, and why it failed, if it did."""
 
     seconds: float
-    fault_scenario: str = ""
+    error: str = ""
 
 
 class Kvm(NamedTuple):
@@ -157,7 +153,7 @@ class Kvm(NamedTuple):
 
 @functools.cache
 def probe() -> Kvm:
-    """Run the test, which takes 1 to 3 s, once. Raises MissingError without QEMU."""
+    """Test whether KVM is usable. This takes 1 to 3 s, and is cached. Raises MissingError without QEMU."""
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         return verdict(accessible=False)
     qemu = find(QEMU)
@@ -170,14 +166,14 @@ def probe() -> Kvm:
 
 
 def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: GuestRun | None = None) -> Kvm:
-    """Judge the two runs. They are required if the device is `accessible`."""
+    """Decide whether KVM is usable by comparing the two runs, which are required if the device is `accessible`."""
     if not accessible:
-        problem = "can't be opened by this user" if DEVICE.exists() else "does not exist"
+        problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
         return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
-    assert emulated is not None and native is not None, "a device that can be opened is tried"
-    if native.fault_scenario:
-        return Kvm(False, f"{DEVICE} can be opened, but {native.fault_scenario}: processors are emulated")
-    if not emulated.fault_scenario and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
+    assert emulated is not None and native is not None, "both runs are made if the device can be opened"
+    if native.error:
+        return Kvm(False, f"{DEVICE} can be opened, but {native.error}: processors are emulated")
+    if not emulated.error and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
         slower = (
             f"a guest is slower with it ({native.seconds:.1f} s) than emulated ({emulated.seconds:.1f} s)"
         )
@@ -229,7 +225,7 @@ _NO_VAGRANT = (
     "included, get it from https://developer.hashicorp.com/vagrant/install"
 )
 _NO_PLUGIN = (
-    "Vagrant has no plugin for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For its makers' "
+    "Vagrant has no plugin for libvirt. For Debian's Vagrant: apt-get install vagrant-libvirt. For HashiCorp's "
     "build: vagrant plugin install vagrant-libvirt, as the user who runs Acked"
 )
 _ANSWER_S = 120.0
@@ -246,10 +242,11 @@ def prepare(
     memory_mib: int = settings.MEMORY_MIB,
     data_disk: bool = True,
 ) -> VagrantSettings:
-    """Return the settings of a cluster. Without `box`, build one with `packages`, which takes minutes once.
+    """Check the host and return the settings for a cluster.
 
-    Root gets a private hypervisor for a built box. Other boxes need the host's network for their downloads.
-    Raises UsageError, or MissingError with the fix.
+    Without `box`, this builds a box that includes `packages`, which takes minutes the first time. If root uses a
+    box that Acked built, the cluster gets a `PrivateHypervisor`. Other boxes need the host's network for
+    downloads. Raises UsageError or MissingError.
     """
     libvirt = provider is Provider.LIBVIRT
     if not box and not libvirt:
@@ -258,7 +255,7 @@ def prepare(
         )
     if box and packages:
         raise UsageError("--package adds to the box that Acked builds: leave out --box")
-    box = _located(box)
+    box = _resolve_box(box)
     private = libvirt and os.geteuid() == 0 and (not box or bool(_host_key(box)))
     _require_programs(
         {"ssh": "openssh-client"} | (_FOR_LIBVIRT if libvirt else {}) | (_FOR_PRIVATE if private else {})
@@ -279,7 +276,7 @@ def prepare(
     )
 
 
-def _located(box: str) -> str:
+def _resolve_box(box: str) -> str:
     """Return the absolute path of a box file. A URL or a name stays as it is."""
     if Path(box).is_file():
         return str(Path(box).resolve())
@@ -296,7 +293,7 @@ def _host_key(box: str) -> str:
 
 
 def _require_programs(programs: dict[str, str]) -> None:
-    """Name all that is missing at once."""
+    """Raise MissingError with a list of all missing programs, if there are any."""
     path = search_path()
     lines = [] if shutil.which("vagrant", path=path) else [_NO_VAGRANT]
     if missing := [package for name, package in programs.items() if not shutil.which(name, path=path)]:
@@ -317,6 +314,6 @@ def _build(packages: Sequence[str], say: OnProgress) -> str:
     status, stdout, stderr = asyncio.run(command.run(argv, silence_s=_BUILD_S, on_line=say))
     if status != 0:
         raise MissingError(
-            "\n".join(stderr.strip().splitlines()[-8:]) or f"the box's build ended with {status}"
+            "\n".join(stderr.strip().splitlines()[-8:]) or f"building the box failed with status {status}"
         )
     return last_line(stdout.encode())

@@ -1,9 +1,9 @@
 """A private libvirt daemon, which changes nothing on the host and needs no service manager.
 
 libvirt normally uses four global directories, a socket, bridges and firewall rules. This daemon runs in namespaces
-(`nodes.backends.local.namespaces`) with private versions of all these. When its first process ends, the kernel
-ends all virtual machines, networks and mounts. Programs reach the daemon and its machines by entering those
-namespaces.
+(`nodes.backends.local.namespaces`) with private versions of all of these. When the first process in the namespaces
+exits, the kernel removes all virtual machines, networks and mounts. Programs reach the daemon and its machines by
+entering the namespaces.
 """
 
 import fcntl
@@ -52,12 +52,12 @@ class PrivateHypervisor:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = directory / "pid"
-        """Holds the id of the first process. The daemon's processes lock the file while they live."""
+        """A file with the id of the first process. It stays locked while the daemon's processes are running."""
 
     def start(self, *, outlive: bool) -> None:
         """Start the daemon, and wait until it answers. Raises NodeError.
 
-        Unless it may `outlive` this process, the kernel ends it with this process, even after SIGKILL.
+        Unless `outlive` is set, the kernel kills the daemon when this process exits, even after SIGKILL.
         """
         self._directory.mkdir()
         log = self._directory / "libvirtd.log"
@@ -76,7 +76,7 @@ class PrivateHypervisor:
             time.sleep(_POLL_S)
 
     def running(self) -> bool:
-        """Return whether the daemon's processes live."""
+        """Return whether the daemon is running."""
         try:
             with self._lock.open() as lock:
                 fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -91,14 +91,14 @@ class PrivateHypervisor:
         deadline = time.monotonic() + _WAIT_S
         while self.running():
             if time.monotonic() > deadline:
-                raise NodeError(f"the private libvirtd (process {self._pid()}) survives SIGKILL")
+                raise NodeError(f"the private libvirtd (process {self._pid()}) still runs after SIGKILL")
             if pid := self._pid():
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             time.sleep(_POLL_S)
 
     def inside(self) -> Sequence[str]:
-        """Return the start of a command line that runs a program beside the daemon, and ends with it."""
+        """Return a command prefix that runs a program in the daemon's namespaces."""
         own = f"/proc/{self._pid()}/ns"
         return ["nsenter", f"--net={own}/net", f"--mount={own}/mnt", f"--pid={own}/pid_for_children", "--"]
 
@@ -126,7 +126,7 @@ def _serve(directory: Path) -> None:
     if not Path("/var/lib/libvirt").is_dir():
         raise MissingError("libvirt's directories are missing: apt-get install libvirt-daemon-system")
     namespaces.enter()
-    kernel.mount("sysfs", "/sys", "sysfs")  # the host's shows the host's network devices
+    kernel.mount("sysfs", "/sys", "sysfs")  # the inherited /sys lists the host's network devices
     for host in ("/etc/libvirt", "/var/cache/libvirt"):
         kernel.mount("tmpfs", host, "tmpfs", data="mode=755")
     for host, own in (("/var/lib/libvirt", "lib"), ("/var/log/libvirt", "log")):

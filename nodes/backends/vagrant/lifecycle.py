@@ -51,7 +51,7 @@ class VirtualMachines:
         self.known_hosts = directory / "known_hosts"
 
     def inside(self) -> Sequence[str]:
-        """Return the start of a command line for a program that must reach the hypervisor or the machines."""
+        """Return the command prefix for a program that must reach the hypervisor or the machines."""
         return self.private.inside() if self.private else ()
 
     @property
@@ -86,7 +86,7 @@ class VirtualMachines:
         except FileNotFoundError:
             return []
         except OSError as error:
-            return [f"(the console can't be read: {error})"]
+            return [f"(the console cannot be read: {error})"]
         return [line for line in text.splitlines() if line.strip()][-_TAIL_LINES:]
 
     async def up(self, on_progress: OnProgress) -> None:
@@ -103,23 +103,23 @@ class VirtualMachines:
         self.known_hosts.write_text(vagrant_cli.render_known_hosts(hosts, keys))
         self.ssh_config.write_text(vagrant_cli.render(hosts, self.known_hosts))
         await together(map(self.wait_for_login, self.settings.names))
-        if not self.complete():  # a later snapshot could hold what a run has left
+        if not self.complete():  # a later snapshot could include changes that a run left behind
             on_progress("taking snapshots for `acked cluster reset`")
             await together(self.power.snapshot(name) for name in self.settings.names)
             (self.directory / _NODES_FILE).write_text(self.nodes_file())
 
     def complete(self) -> bool:
-        """Return whether `up` has ever come to its end."""
+        """Return whether `up` has completed at least once."""
         return (self.directory / _NODES_FILE).exists()
 
     async def reset(self, name: str) -> None:
         """Revert a machine to its snapshot, and set its clock. Takes seconds."""
         await self.power.revert(name)
         await self.wait_for_login(name)
-        self.spoilt(name).unlink(missing_ok=True)
+        self.dirty_marker(name).unlink(missing_ok=True)
 
-    def spoilt(self, name: str) -> Path:
-        """Return the file that exists from the start of a run until that run has left the machine clean."""
+    def dirty_marker(self, name: str) -> Path:
+        """Return the marker file that exists from the start of a run until the run has cleaned up the machine."""
         return self.directory / f"{name}.spoilt"
 
     async def down(self, on_progress: OnProgress) -> None:
@@ -165,7 +165,7 @@ class VirtualMachines:
 
 
 def existing() -> VirtualMachines | None:
-    """Return the user's cluster, or None. Machines whose private hypervisor has ended do not exist."""
+    """Return the user's cluster, or None if there is none or its private hypervisor has exited."""
     vms = _recorded()
     return None if vms is None or (vms.private and not vms.private.running()) else vms
 
@@ -186,7 +186,10 @@ def remove(on_progress: OnProgress) -> bool:
 
 @contextmanager
 def reserved() -> Iterator[bool]:
-    """Keep other commands from the cluster; raises UsageError if one has it. Yield False if a parent has it."""
+    """Lock the cluster; raises UsageError if another command has the lock.
+
+    Yield False if a parent process already holds the lock for this command, and True otherwise.
+    """
     path = settings.cache() / "cluster.lock"
     if os.environ.get(_RESERVED) == str(path):
         yield False

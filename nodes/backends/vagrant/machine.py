@@ -1,7 +1,4 @@
-"""A Vagrant machine: an SSH machine whose host can lose power, and has a disk that can fail.
-
-A cluster of SSH machines whose hosts are virtual machines.
-"""
+"""The machines and the cluster of the backend `vagrant`. They add real power cuts and disk faults to `ssh`."""
 
 import signal
 from collections import Counter
@@ -22,8 +19,8 @@ from nodes.backends.vagrant.lifecycle import VirtualMachines
 class VagrantMachine(SshMachine):
     """A virtual machine with all capabilities of `harness.api.capabilities` except `CountsUse`.
 
-    The hypervisor cuts the power, which ends the agent and all faults of the disk and the clocks. Until the power
-    is back, this class answers in place of the agent.
+    The hypervisor cuts the power, which ends the agent and all disk and clock faults. Until power is restored,
+    this class answers calls without contacting the agent.
     """
 
     seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
@@ -37,7 +34,7 @@ class VagrantMachine(SshMachine):
         self._off = False
         self._caching = False
         self._pending_wipes = 0
-        self._earlier_bites = Counter[str]()
+        self._earlier_counts = Counter[str]()
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
         self._spec = spec
@@ -129,7 +126,7 @@ class VagrantMachine(SshMachine):
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
         """Count unwritten sectors for a lying disk, flushes for a slow one, and failed calls for a full one."""
-        total = self._earlier_bites + await self._bites()
+        total = self._earlier_counts + await self._effect_counts()
         return {fault: total[fault.value] for fault in DiskFault}
 
     async def probe_disk(self) -> DiskProbe:
@@ -137,7 +134,7 @@ class VagrantMachine(SshMachine):
             return DiskProbe(**await self._injectors.probe_disk())
 
     async def disk_needs_repair(self) -> bool:
-        """Suspect the disk of a node that has stopped, too, because a fault may have hit ext4's own blocks."""
+        """Also return True if the node has exited, because a fault may have damaged ext4's metadata."""
         return not await self.alive() or bool((await self.probe_disk()).error)
 
     async def repair_disk(self) -> str:
@@ -145,7 +142,7 @@ class VagrantMachine(SshMachine):
         async with self._without_stalls():
             return await self._injectors.repair_disk()
 
-    async def _bites(self) -> Counter[str]:
+    async def _effect_counts(self) -> Counter[str]:
         return Counter({} if self._off else await self._injectors.disk_bites())
 
     def _require_power(self) -> None:
@@ -153,9 +150,9 @@ class VagrantMachine(SshMachine):
             raise NodeError(f"{self.name} has no power")
 
     async def _before_outage(self) -> None:
-        """Save the counts that only the agent has, and let a write cache put its flushed part on the disk."""
+        """Fetch the agent's fault counts, and make an emulated write cache put its flushed writes on the disk."""
         with suppress(NodeError):  # the disk is too broken to report its counts
-            self._earlier_bites.update(await self._bites())
+            self._earlier_counts.update(await self._effect_counts())
         if self._caching:
             await super().cut_power()
             self._caching = False
@@ -165,7 +162,7 @@ class VagrantMachine(SshMachine):
 class VagrantCluster(SshCluster):
     """A run's cluster on virtual machines that exist already.
 
-    A machine is reset first if the run before did not leave it clean, or if its agent does not start.
+    A machine is first reset if the previous run did not clean it up, or if its agent does not start.
     """
 
     backend = "vagrant"
@@ -185,18 +182,18 @@ class VagrantCluster(SshCluster):
         return await super().reach(source, target, timeout_s=timeout_s)
 
     async def _open(self, machine: SshMachine) -> None:
-        spoilt = self._vms.spoilt(machine.name)
-        if not spoilt.exists() and await self._vms.power.powered(machine.name):
-            spoilt.touch()
+        marker = self._vms.dirty_marker(machine.name)
+        if not marker.exists() and await self._vms.power.powered(machine.name):
+            marker.touch()
             try:
                 return await super()._open(machine)
             except NodeError:
                 await machine.channel.detach()
         await self._vms.reset(machine.name)
-        spoilt.touch()
+        marker.touch()
         return await super()._open(machine)
 
     async def _close(self, machine: SshMachine) -> None:
         await super()._close(machine)
         if machine.channel.left_clean:
-            self._vms.spoilt(machine.name).unlink(missing_ok=True)
+            self._vms.dirty_marker(machine.name).unlink(missing_ok=True)

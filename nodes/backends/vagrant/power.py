@@ -36,7 +36,7 @@ class Power(Protocol):
 
 
 class Libvirt:
-    """`Power` by virsh. `inside` returns the start of its command line."""
+    """Implements `Power` with virsh. `inside` returns the prefix for its command line."""
 
     def __init__(self, inside: Callable[[], Sequence[str]]) -> None:
         self._inside = inside

@@ -33,22 +33,21 @@ class Provider(enum.StrEnum):
 
 
 class VagrantSettings(Struct, frozen=True, kw_only=True):
-    """The settings with which a cluster was created. Every later Vagrant command needs the same settings.
-
-    `box` is an absolute path, a URL or a name. `host_key` is the file of the machines' public host key, if the box
-    came with one. `private` machines have a `PrivateHypervisor`. `temporary` machines belong to the command that
-    brought them up.
-    """
+    """The settings with which a cluster was created. Every later Vagrant command needs the same settings."""
 
     nodes: int
     provider: Provider
     box: str
+    """An absolute path, a URL or a name."""
     host_key: str = ""
+    """The file with the machines' public host key, if the box came with one."""
     emulate: bool = False
     memory_mib: int = MEMORY_MIB
     data_disk: bool = False
     private: bool = False
+    """Whether the machines run under a `PrivateHypervisor`."""
     temporary: bool = False
+    """Whether the machines are removed when the command that started them ends."""
 
     @property
     def patience_s(self) -> float:

@@ -1,8 +1,7 @@
-"""Runs Vagrant's command line, with progress and timeouts.
+"""Runs the `vagrant` command and parses its output.
 
-Parses the output of `vagrant --machine-readable`: one message `time,target,kind,data…` a line.
-
-Parses the output of `vagrant ssh-config`, and writes an OpenSSH configuration that checks host keys.
+With `--machine-readable`, each line of output is a message of the form `time,target,kind,data…`. The output of
+`vagrant ssh-config` is converted into an OpenSSH configuration that checks host keys.
 """
 
 import shlex
@@ -25,7 +24,7 @@ _SHOWN = frozenset({"info", "output", "success", "warn", "error"})
 
 
 class Message(NamedTuple):
-    """One line: `target` is a machine's name, or empty for all of them."""
+    """A line of machine-readable output. `target` is a machine's name, or empty if it concerns all machines."""
 
     target: str
     kind: str
@@ -140,7 +139,7 @@ def _host(name: str, options: Mapping[str, list[str]]) -> VagrantHost:
             keys=tuple(options["identityfile"]),
         )
     except (KeyError, IndexError, ValueError) as error:
-        raise NodeError(f"`vagrant ssh-config` does not say how to log in on {name}: {error}") from error
+        raise NodeError(f"`vagrant ssh-config` does not say how to log in to {name}: {error}") from error
 
 
 SILENCE_S = 1000.0
@@ -151,7 +150,7 @@ OnProgress = Callable[[str], None]
 
 
 class Vagrant:
-    """Vagrant for the cluster in `directory`; also a `Power` for any provider. Raises MissingError and NodeError."""
+    """Runs Vagrant for the cluster in `directory`, and implements `Power`. Raises MissingError and NodeError."""
 
     def __init__(
         self, settings: VagrantSettings, directory: Path, inside: Callable[[], Sequence[str]]

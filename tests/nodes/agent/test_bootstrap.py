@@ -59,7 +59,7 @@ def test_code_that_another_connection_has_unpacked_meanwhile_is_used(tmp_path: P
 def test_a_directory_of_others_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").write_text("mine")
     (said,) = begin(tmp_path)
-    assert "has something in it that Acked did not make" in str(said["error"])
+    assert "contains files that Acked did not create" in str(said["error"])
     assert names_in(tmp_path) == ["thesis"]
 
 
@@ -71,11 +71,13 @@ def test_a_directory_that_others_can_change_is_not_trusted(tmp_path: Path, chang
     stranger = directory if changed == "." else directory.parent
     stranger.chmod(0o777)
     (said,) = begin(directory)
-    assert said["error"] == f"others can change {stranger}: name a `directory` that only you can change"
+    assert (
+        said["error"] == f"other users can change {stranger}: choose a `directory` that only you can change"
+    )
     stranger.chmod(0o755)
     if not lacks("other users"):
         os.chown(stranger, 65534, 65534)
-        assert "others can change" in str(begin(directory)[0])
+        assert "other users can change" in str(begin(directory)[0])
         os.chown(stranger, 0, 0)
     assert begin(directory, agent(b""))[0] == {"cached": False}
 
@@ -87,17 +89,17 @@ def test_a_failed_unpacking_leaves_no_files_behind(tmp_path: Path) -> None:
     (directory / f"agent-code-{bootstrap.boot_id()}").write_text("in the way")
     said = begin(directory, agent(b""))
     assert said[0] == {"cached": False}
-    assert "can't be written" in str(said[1]["error"])
+    assert "cannot be written" in str(said[1]["error"])
     assert names_in(directory) == [f"agent-code-{bootstrap.boot_id()}", bootstrap.OWNER_MARKER]
 
 
 @pytest.mark.parametrize("sent", [b"", b"10", b"1000\nPK"])
-def test_nothing_is_left_when_the_harness_dies_in_mid_message(tmp_path: Path, sent: bytes) -> None:
+def test_nothing_is_left_when_the_harness_crashes_in_mid_message(tmp_path: Path, sent: bytes) -> None:
     assert begin(tmp_path / "acked", sent) == [{"cached": False}]
     assert not (tmp_path / "acked").exists()
 
 
-def test_nothing_is_left_when_the_harness_dies_once_it_has_sent_the_code(tmp_path: Path) -> None:
+def test_nothing_is_left_when_the_harness_crashes_once_it_has_sent_the_code(tmp_path: Path) -> None:
     source = Path(bootstrap.__file__).read_text()
     argv = [sys.executable, "-I", "-S", "-c", source, str(tmp_path / "acked"), "code", ""]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -108,7 +110,7 @@ def test_nothing_is_left_when_the_harness_dies_once_it_has_sent_the_code(tmp_pat
     assert not (tmp_path / "acked").exists()
 
 
-def test_the_agent_command_holds_no_password_and_passes_the_ssh_connection() -> None:
+def test_the_agent_command_contains_no_password_and_passes_the_ssh_connection() -> None:
     command = agent_command(Host(host="h", directory="/x y", sudo=True), password=True)
     assert command.startswith("exec sudo -S -p ")
     assert command.endswith(' "$SSH_CONNECTION"')

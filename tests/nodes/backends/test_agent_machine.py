@@ -21,7 +21,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Played:
-    """An agent with some files; a file whose content is an error can't be read beyond its first piece.
+    """An agent with some files; a file whose content is an error cannot be read beyond its first piece.
 
     After so many `answers` it gives none any more; `silent` is set when all that are under way wait for one.
     """
@@ -111,7 +111,7 @@ def test_a_file_that_is_replaced_during_the_copy_is_not_mixed(tmp_path: Path) ->
 
 
 def test_a_download_stops_at_its_size_limit(tmp_path: Path) -> None:
-    with pytest.raises(NodeError, match="holds more than the limit of 1 MB"):
+    with pytest.raises(NodeError, match="is larger than the limit of 1 MB"):
         download_all(Played({str(number): b"a" * 300_000 for number in range(9)}), tmp_path / "to")
     assert sum(map(len, there(tmp_path / "to").values())) <= 1 << 20
 

@@ -48,7 +48,7 @@ async def apart(cluster: LocalCluster) -> None:
     ids = (await n2.run(["sh", "-c", "echo /proc/[0-9]*"])).stdout.split()
     assert len(ids) == 2, f"its own PID 1 and the shell: {ids}"
     assert (await n2.run(["sh", "-c", "kill -9 1; kill -TERM 1; echo lives"])).stdout == b"lives\n"
-    assert (await n2.run(["hostname"])).stdout == b"n2\n", "PID 1 can't be killed from within"
+    assert (await n2.run(["hostname"])).stdout == b"n2\n", "PID 1 cannot be killed from within"
     interfaces = (await n2.run(["ip", "-o", "link"])).stdout.decode()
     assert [line.split(":")[1].split("@")[0].strip() for line in interfaces.splitlines()] == ["lo", "eth0"]
     mounts = (await n2.run(["cat", "/proc/mounts"])).stdout.decode()
@@ -297,7 +297,7 @@ async def capabilities(cluster: LocalCluster) -> None:
     assert isinstance(cluster, Switch)
     assert {"FaultyDisk", "PowerControl", "RottingDisk", "SealedDisk"} <= cluster.missing.keys()
     assert cluster.missing["PowerControl"].startswith(
-        "a machine without privileges can't mount a file system: run as root"
+        "a machine without privileges cannot mount a file system: run as root"
     )
     assert (
         cluster.missing["UserDirectories"] == "a machine without privileges has no other users: run as root"

@@ -34,28 +34,28 @@ async def durable(machine: Machine, *, blocks: int) -> str:
     return (await say(machine, f"dd if=log bs=4096 count={blocks} iflag=direct status=none"))[::4096]
 
 
-async def until_struck(machine: Machine, fault: DiskFault, *, before: int = 0) -> None:
-    """Wait until a fault has struck more often than `before`."""
+async def wait_until_effective(machine: Machine, fault: DiskFault, *, before: int = 0) -> None:
+    """Wait until a fault has taken effect more often than `before`."""
     deadline = time.monotonic() + 60
-    while await bites(machine, fault) <= before:
-        assert time.monotonic() < deadline, f"{fault} did not strike"
+    while await effect_counts(machine, fault) <= before:
+        assert time.monotonic() < deadline, f"{fault} did not take effect"
 
 
-async def bites(machine: Machine, fault: DiskFault) -> int:
+async def effect_counts(machine: Machine, fault: DiskFault) -> int:
     return (await machine.disk_bites())[fault]
 
 
 async def a_slow_disk_takes_its_time_only_while_it_lasts(machine: Machine) -> None:
-    before = await bites(machine, DiskFault.SLOW)
+    before = await effect_counts(machine, DiskFault.SLOW)
     await machine.break_disk("k", DiskFault.SLOW, amount=200 * MS)
     assert (await machine.probe_disk()).took_ns >= 200 * MS
     await say(machine, write("a", block=0))
-    assert await bites(machine, DiskFault.SLOW) > before
+    assert await effect_counts(machine, DiskFault.SLOW) > before
     assert await machine.mend_disk("k")
     assert await machine.mend_disk("k")
-    after = await bites(machine, DiskFault.SLOW)
+    after = await effect_counts(machine, DiskFault.SLOW)
     await say(machine, write("b", block=0))
-    assert await bites(machine, DiskFault.SLOW) == after
+    assert await effect_counts(machine, DiskFault.SLOW) == after
 
 
 async def a_power_cut_destroys_what_a_slow_flush_covers(machine: Machine) -> None:
@@ -69,13 +69,13 @@ async def a_power_cut_destroys_what_a_slow_flush_covers(machine: Machine) -> Non
 
 
 async def a_full_disk_counts_what_could_not_be_written(machine: Machine) -> None:
-    before = await bites(machine, DiskFault.FULL)
+    before = await effect_counts(machine, DiskFault.FULL)
     await machine.break_disk("k", DiskFault.FULL, amount=0)
     probe = await machine.probe_disk()
     assert (probe.full, probe.error) == (True, ""), "what needs no room can be written"
-    assert await bites(machine, DiskFault.FULL) == before, "probes do not count"
+    assert await effect_counts(machine, DiskFault.FULL) == before, "probes do not count"
     assert "No space left" in await say(machine, write("a", block=0))
-    assert await bites(machine, DiskFault.FULL) > before
+    assert await effect_counts(machine, DiskFault.FULL) > before
     await machine.mend_disk("k")
     assert not (await machine.probe_disk()).full
 
@@ -91,12 +91,12 @@ async def a_full_disk_has_room_after_a_power_cut(machine: Machine) -> None:
 
 async def one_flush_fails_and_the_file_system_lives_on(machine: Machine) -> None:
     await say(machine, write("a", block=0))
-    before = await bites(machine, DiskFault.FLUSH_ERROR)
+    before = await effect_counts(machine, DiskFault.FLUSH_ERROR)
     await machine.break_disk("k", DiskFault.FLUSH_ERROR)
     assert (await machine.probe_disk()).error == ""
-    assert await bites(machine, DiskFault.FLUSH_ERROR) == before
+    assert await effect_counts(machine, DiskFault.FLUSH_ERROR) == before
     assert "Input/output error" in await say(machine, write("b", block=0))
-    await until_struck(machine, DiskFault.FLUSH_ERROR, before=before)
+    await wait_until_effective(machine, DiskFault.FLUSH_ERROR, before=before)
     assert await durable(machine, blocks=1) == "a"
     await say(machine, write("c", block=0))
     assert await durable(machine, blocks=1) == "c"
@@ -105,11 +105,11 @@ async def one_flush_fails_and_the_file_system_lives_on(machine: Machine) -> None
 
 
 async def what_a_lying_disk_kept_is_durable_after_the_heal(machine: Machine) -> None:
-    before = await bites(machine, DiskFault.LYING_FLUSH)
+    before = await effect_counts(machine, DiskFault.LYING_FLUSH)
     await machine.break_disk("k", DiskFault.LYING_FLUSH)
     assert not (await machine.probe_disk()).durable
     await say(machine, f"{write('a', block=0)}; sync .")
-    assert await bites(machine, DiskFault.LYING_FLUSH) > before
+    assert await effect_counts(machine, DiskFault.LYING_FLUSH) > before
     await machine.mend_disk("k")
     assert (await machine.probe_disk()).durable
     assert await durable(machine, blocks=1) == "a"

@@ -159,7 +159,7 @@ class Lab:
         return (await self.machine(name).run(argv)).stdout.decode()
 
     async def left_behind(self, name: str) -> str:
-        """Return what of Acked is left on a host: directories, tables of the firewall, processes, control groups."""
+        """Return what Acked has left on a host: directories, firewall tables, processes and control groups."""
         script = (
             "ls -A /var/lib; ls /run | grep acked; nft list tables; ps -eo args | grep [a]cked/agent-; "
             "mount | grep /var/lib/acked; "

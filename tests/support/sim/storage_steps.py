@@ -1,4 +1,4 @@
-"""The store's storage at work on a simulated disk, with a note at each step of what it has guaranteed until then."""
+"""Runs the storage of the store on a simulated disk, and records what must be durable after each step."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -75,7 +75,7 @@ def test_the_command_answers_from_any_directory(python: Path, tmp_path: Path) ->
     run([acked, "run", "gone.yaml"], cwd=tmp_path, code=64)
 
 
-def test_a_case_runs_by_its_name_in_an_empty_directory(python: Path, tmp_path: Path) -> None:
+def test_an_example_scenario_runs_by_its_name_in_an_empty_directory(python: Path, tmp_path: Path) -> None:
     acked = str(python.with_name("acked"))
     assert "PASSED" in run([acked, "run", "01-async-restart", "--backend", "sim"], cwd=tmp_path)
     misspelt = run([acked, "run", "14a-redis-failovr", "--json"], cwd=tmp_path, code=64)

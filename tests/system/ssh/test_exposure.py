@@ -81,7 +81,7 @@ async def strangers(local: LocalCluster) -> None:
     assert not (left := await lab.left_behind("n1")), left
 
 
-def test_strangers_find_the_ports_of_a_run_closed_and_all_others_open(tmp_path: Path) -> None:
+def test_outsiders_find_the_ports_of_a_run_closed_and_all_others_open(tmp_path: Path) -> None:
     on_cluster(strangers, tmp_path, machines=3)
 
 
@@ -132,7 +132,7 @@ async def writes(local: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("ip", sample([4, 6], [4]))
-def test_a_stranger_can_not_write_to_the_store(tmp_path: Path, ip: int) -> None:
+def test_an_outsider_cannot_write_to_the_store(tmp_path: Path, ip: int) -> None:
     """With an `ip` of 6 the hosts have no IPv4, of which the scenario says nothing."""
     on_cluster(writes, tmp_path, machines=4, ip=ip, timeout_s=400)
 
@@ -142,10 +142,10 @@ async def as_an_ordinary_user(local: LocalCluster) -> None:
     cluster = SshCluster(ClusterConfig(names=("n1",), directory=lab.directory / "run"), lab.hosts(user=USER))
     try:
         await cluster.up()
-        assert cluster.exposed.startswith("n1: an ordinary user can't change the firewall")
+        assert cluster.exposed.startswith("n1: an ordinary user cannot change the firewall")
     finally:
         await cluster.down()
 
 
-def test_a_run_without_root_warns_that_its_ports_are_open_to_strangers(tmp_path: Path) -> None:
+def test_a_run_without_root_warns_that_its_ports_are_open_to_outsiders(tmp_path: Path) -> None:
     on_cluster(as_an_ordinary_user, tmp_path, machines=1)

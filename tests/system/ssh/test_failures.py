@@ -42,7 +42,7 @@ async def up(lab: Lab, hosts: Hosts, **config: Any) -> AsyncIterator[SshCluster]
 
 
 async def complaint(lab: Lab, hosts: Hosts) -> str:
-    """Return the one line that says why the hosts can't be used."""
+    """Return the one line that says why the hosts cannot be used."""
     try:
         async with up(lab, hosts):
             raise AssertionError("it came up")
@@ -82,7 +82,7 @@ async def refused(local: LocalCluster) -> None:
     )
     await lab.stop_sshd("n1")
     assert (await complaint(lab, lab.hosts())).startswith(
-        "n1 (root@10.77.0.1): 10.77.0.1:22 can't be reached: "
+        "n1 (root@10.77.0.1): 10.77.0.1:22 cannot be reached: "
     )
 
 
@@ -128,7 +128,7 @@ async def sudo_password(local: LocalCluster) -> None:
     assert "sudo is refused: sudo: a password is required" in said
     assert login.SUDO_PASSWORD in said
     os.environ[login.SUDO_PASSWORD] = "wrong"
-    assert "sudo refuses the password" in await complaint(lab, hosts)
+    assert "sudo rejected the password" in await complaint(lab, hosts)
     os.environ[login.SUDO_PASSWORD] = SUDO_PASSWORD
     async with up(lab, hosts) as cluster:
         assert (await cluster.machines["n1"].run(["id", "-u"])).stdout == b"0\n"
@@ -170,7 +170,7 @@ async def cut(local: LocalCluster) -> None:
         assert lines.seen == [b"%d" % number for number in range(1, len(lines.seen) + 1)], "no line is lost"
 
 
-def test_processes_and_their_output_survive_a_cut_connection(tmp_path: Path) -> None:
+def test_processes_and_their_output_survive_a_broken_connection(tmp_path: Path) -> None:
     on_cluster(cut, tmp_path, machines=1)
 
 
@@ -214,7 +214,7 @@ async def vanished(local: LocalCluster) -> None:
     assert await lab.left_behind("n2") == "", "the others are cleaned up all the same"
 
 
-def test_a_machine_that_vanishes_is_reported_lost_with_its_last_output(tmp_path: Path) -> None:
+def test_a_machine_that_vanishes_is_reported_unreachable_with_its_last_output(tmp_path: Path) -> None:
     on_cluster(vanished, tmp_path, machines=2)
 
 
@@ -295,7 +295,7 @@ async def cleaned(local: LocalCluster) -> None:
     await lab.run("n1", ["nft", "add", "table", "inet", "acked"])
     assert (await lab.acked(*clean)).code == 0
     assert not (left := await lab.left_behind("n1")), left
-    # What can't be removed is reported, and so is an agent that dies before it has looked.
+    # What cannot be removed is reported, and so is an agent that dies before it has looked.
     await lab.run("n1", ["sh", "-c", f"{begun} && mount -t tmpfs x /var/lib/acked/machine"])
     done = await lab.acked(*clean)
     assert (done.code, "not clean: " in done.out, "/var/lib/acked/machine is still mounted" in done.out) == (
@@ -305,7 +305,7 @@ async def cleaned(local: LocalCluster) -> None:
     assert (await lab.acked(*clean)).code == 0
     await lab.stop_sshd("n1")
     done = await lab.acked(*clean)
-    assert (done.code, "10.77.0.1:22 can't be reached" in done.out) == (3, True), done
+    assert (done.code, "10.77.0.1:22 cannot be reached" in done.out) == (3, True), done
 
 
 def test_a_host_can_be_cleaned_whatever_became_of_its_run(tmp_path: Path) -> None:
@@ -372,7 +372,7 @@ async def no_room(local: LocalCluster) -> None:
     lab = await Lab.build(local, room="64k")
     said = await complaint(lab, lab.hosts())
     assert said.startswith("n1 (root@10.77.0.1): /var/lib/acked")
-    assert said.endswith("can't be written: No space left on device")
+    assert said.endswith("cannot be written: No space left on device")
     await lab.run("n1", ["sh", "-c", "rm -rf /var/lib/acked; mount -o remount,size=2560k /var/lib"])
     said = await complaint(lab, lab.hosts())
     assert said.startswith("n1: /var/lib/acked has 1 MiB free, and 256 MiB are needed"), said
@@ -389,7 +389,7 @@ async def occupied(local: LocalCluster) -> None:
         try:
             await other.up()
         except NodeError as error:
-            assert "another run has this machine" in str(error)
+            assert "this machine is in use by another run" in str(error)
         finally:
             await other.down()
         assert (await lab.left_behind("n1")).count(" attach /") == 1, "only that of the run that was first"
@@ -398,7 +398,7 @@ async def occupied(local: LocalCluster) -> None:
     try:
         await other.up()
     except NodeError as error:
-        assert "/var/lib/acked has something in it that Acked did not make" in str(error)
+        assert "/var/lib/acked contains files that Acked did not create" in str(error)
     await other.down()
     assert await lab.run("n1", ["cat", "/var/lib/acked/thesis"]) == "mine\n"
 

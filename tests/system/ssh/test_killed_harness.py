@@ -149,10 +149,10 @@ async def hosts(local: LocalCluster) -> None:
         run = begin(lab.directory, directory.name, "--nodes-file", nodes)
         await asyncio.sleep(draw.uniform(0, whole_s))
         how, script = COMPANIONS[number % len(COMPANIONS)]
-        struck = draw.sample(list(local.machines), draw.randint(1, len(local.machines)))
+        targets = draw.sample(list(local.machines), draw.randint(1, len(local.machines)))
         if draw.random() < 0.5:
             kill_one(run, directory, draw)
-        await asyncio.gather(*(lab.run(name, ["sh", "-c", script]) for name in struck))
+        await asyncio.gather(*(lab.run(name, ["sh", "-c", script]) for name in targets))
         kill_one(run, directory, draw)
         left: dict[str, str] = {}
 

@@ -138,7 +138,7 @@ async def without_root(local: LocalCluster) -> None:
         await cluster.down()
 
 
-def test_an_ordinary_user_distinguishes_strangers_from_the_servers_of_the_run(tmp_path: Path) -> None:
+def test_an_ordinary_user_distinguishes_outsiders_from_the_servers_of_the_run(tmp_path: Path) -> None:
     on_cluster(without_root, tmp_path, machines=1)
 
 

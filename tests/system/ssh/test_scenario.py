@@ -84,7 +84,7 @@ async def side_by_side(local: LocalCluster) -> None:
     assert all(f"anywhere-{backend}/report.html" in page for backend in backends)
 
 
-def test_one_scenario_runs_on_three_kinds_of_machines_side_by_side(tmp_path: Path) -> None:
+def test_one_scenario_runs_on_three_backends_side_by_side(tmp_path: Path) -> None:
     on_cluster(side_by_side, tmp_path, machines=3, timeout_s=400)
 
 
@@ -126,5 +126,5 @@ async def with_an_operator(local: LocalCluster) -> None:
 
 
 @pytest.mark.long
-def test_an_operator_helps_on_three_kinds_of_machines_alike(tmp_path: Path) -> None:
+def test_an_operator_helps_on_three_backends_alike(tmp_path: Path) -> None:
     on_cluster(with_an_operator, tmp_path, machines=3, timeout_s=400)

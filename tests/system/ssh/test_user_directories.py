@@ -48,7 +48,9 @@ async def serve(machine: object) -> None:
         else:
             await machine.cut_power()
             await machine.restore_power()
-    with pytest.raises(NodeError, match=r"no directory for the user stranger: id: .*no such user"):
+    with pytest.raises(
+        NodeError, match=r"cannot create a directory for the user stranger: id: .*no such user"
+    ):
         await machine.directory_of("stranger")
 
 

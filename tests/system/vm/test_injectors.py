@@ -130,8 +130,8 @@ def test_a_power_cut_keeps_only_flushed_data(
     say(f"{write('a', block=0)}; sync .; {write('b', block=1, flush=False)}; echo x >unflushed")
     runner.run(machine.break_disk("k", DiskFault.LYING_FLUSH))
     say(write("l", block=0))
-    bites = runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH]
-    assert bites > 0
+    effect_counts = runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH]
+    assert effect_counts > 0
 
     async def outage() -> None:
         await machine.cut_power()
@@ -148,7 +148,7 @@ def test_a_power_cut_keeps_only_flushed_data(
     assert say("stat --format=%s log") == "4096\n"
     assert durable(say, blocks=1) == "a"
     assert say("ls") == "log\n"
-    assert runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH] >= bites
+    assert runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH] >= effect_counts
     assert runner.run(machine.probe_disk()).durable
 
 

@@ -1,4 +1,4 @@
-"""Whole runs on three virtual machines: planted bugs are found, and the correct store is not accused."""
+"""Whole runs on three virtual machines: planted bugs are found, with no false positives."""
 
 import json
 import subprocess
@@ -40,21 +40,21 @@ def test_the_store_passes_under_the_faults_of_virtual_machines(tmp_path: Path, f
     assert [each["state"] for each in result["test_cases"]] == ["passing"]
 
 
-def test_one_scenario_passes_on_all_kinds_of_machines(tmp_path: Path, vms: VirtualMachines) -> None:
+def test_one_scenario_passes_on_all_backends(tmp_path: Path, vms: VirtualMachines) -> None:
     backends = [f"--backend={backend}" for backend in ("sim", "local", "ssh", "vagrant")]
     options = ("--jobs=1", *backends, "--nodes-file", vms.directory / "nodes.yaml")
     result = acked("verify", PROJECT / "side-by-side.yaml", *options, cwd=tmp_path)
     assert [each["example"]["verdict"] for each in result["test_cases"]] == ["passed"] * 4
 
 
-def test_spoilt_machines_are_reset_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:
+def test_dirty_machines_are_reset_before_the_next_run(tmp_path: Path, vms: VirtualMachines) -> None:
     def ssh(name: str, script: str) -> int:
         return subprocess.run(["ssh", "-F", vms.ssh_config, name, script], check=False).returncode
 
     assert ssh("n1", "sudo rm /usr/bin/python3") == 0
     assert ssh("n2", "touch litter") == ssh("n3", "touch litter") == 0
-    vms.spoilt("n2").touch()  # as a killed run leaves it
+    vms.dirty_marker("n2").touch()  # as a killed run leaves it
     (tmp_path / "calm.yaml").write_text("{name: calm, mode: sync, backend: vagrant, time_limit_s: 2}")
     assert acked("run", "calm.yaml", cwd=tmp_path)["verdict"] == "passed"
-    assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a spoilt machine is reset"
-    assert not any(vms.spoilt(name).exists() for name in vms.settings.names)
+    assert [ssh(name, "test -e litter") for name in ("n2", "n3")] == [1, 0], "only a dirty machine is reset"
+    assert not any(vms.dirty_marker(name).exists() for name in vms.settings.names)

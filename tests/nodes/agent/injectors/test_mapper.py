@@ -42,7 +42,7 @@ def test_the_journal_is_spared_at_its_own_place() -> None:
     assert lines[2] == ["250", "750", "flakey", DEVICE, "250", "0", "1", "1", "error_writes"]
 
 
-def test_a_slow_disk_holds_back_only_the_writes_outside_the_journal() -> None:
+def test_a_slow_disk_delays_only_the_writes_outside_the_journal() -> None:
     _, journal, rest = (
         line.split()[2:] for line in mapper.slow(DEVICE, 1000, Range(200, 50), 70).splitlines()
     )
@@ -52,7 +52,7 @@ def test_a_slow_disk_holds_back_only_the_writes_outside_the_journal() -> None:
 
 def test_the_kept_sectors_of_a_lying_disk_are_read_from_its_status() -> None:
     assert mapper.kept_sectors("0 2097152 snapshot 1368/65536 16\n") == (1368, 16)
-    with pytest.raises(RuntimeError, match="broken"):
+    with pytest.raises(RuntimeError, match="has failed"):
         mapper.kept_sectors("0 2097152 snapshot Invalid\n")
 
 

@@ -58,7 +58,7 @@ def test_a_copy_stops_at_its_size_limit(root: Path) -> None:
     log = root / "var" / "log"
     (log / "a").write_bytes(b"a" * 600_000)
     (log / "b").write_bytes(b"b" * 600_000)
-    with pytest.raises(NodeError, match="holds more than the limit of 1 MB"):
+    with pytest.raises(NodeError, match="is larger than the limit of 1 MB"):
         fetch(root, "/var/log")
     assert sum(path.stat().st_size for path in (root.parent / "to").iterdir()) == 600_000
 

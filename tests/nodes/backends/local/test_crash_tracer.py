@@ -111,7 +111,7 @@ async def each_point(cluster: LocalCluster, unexpected_exits: list[UnexpectedExi
     assert unexpected_exits == [], unexpected_exits
 
 
-def test_processes_die_exactly_at_the_crash_point(tmp_path: Path) -> None:
+def test_processes_crash_exactly_at_the_crash_point(tmp_path: Path) -> None:
     on_cluster(each_point, tmp_path, machines=2)
 
 

@@ -20,10 +20,10 @@ from tests.support.backends.disk_conformance import (
     CHECKS,
     NO_OWN_FLUSH,
     Writer,
-    bites,
     durable,
+    effect_counts,
     say,
-    until_struck,
+    wait_until_effective,
     write,
 )
 from tests.support.backends.local_cluster import Lines, on_cluster
@@ -82,7 +82,7 @@ async def spares(cluster: LocalCluster) -> None:
     assert await durable(machine, blocks=1) == "a", "nobody flushes this file"
     assert await say(machine, f'python3 -c "{CHECKPOINTS}"') == ""
     assert await machine.disk_use(DiskFault.FLUSH_ERROR) == 0
-    assert await bites(machine, DiskFault.FLUSH_ERROR) == 0
+    assert await effect_counts(machine, DiskFault.FLUSH_ERROR) == 0
     assert "Input/output error" in await say(machine, write("b", block=1))
     assert "error" not in await say(machine, write("c", block=2))
     await machine.cut_power()
@@ -256,7 +256,7 @@ async def exits_late(cluster: LocalCluster) -> None:
     world, fault = FaultCoordinator(cluster=cluster, system=SlowToExit(machine)), FlushError({})
     await world.system.start(machine)
     await fault.inject(world, ("n1",))
-    await until_struck(machine, DiskFault.FLUSH_ERROR)
+    await wait_until_effective(machine, DiskFault.FLUSH_ERROR)
     assert (await fault.heal(world, ("n1",)))[-1].what.startswith("n1 runs again")
 
 
@@ -298,7 +298,7 @@ faults:
     ("change", "verdict"),
     [("settings.bug=fsync-error-swallowed", "failed"), ("seed=1", "passed"), ("system=postgresql", "passed")],
 )
-def test_only_a_server_that_swallows_a_flush_error_is_accused(
+def test_only_a_server_that_swallows_a_flush_error_gets_a_violation(
     tmp_path: Path, change: str, verdict: str
 ) -> None:
     (tmp_path / "scenario.yaml").write_text(SWALLOWED)

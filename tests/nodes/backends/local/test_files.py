@@ -49,7 +49,7 @@ async def get_to_full(cluster: LocalCluster) -> None:
         except DirectoryError as error:
             assert str(error).startswith(f"{full}/") and "No space left on device" in str(error), error
         else:
-            raise AssertionError("it can't have fitted")
+            raise AssertionError("it cannot have fitted")
     assert not list(full.rglob("big")), "half a file was left"
     await raises_node_error(n1.get("/dev/zero", full / "zero"), "is neither a file nor a directory")
 

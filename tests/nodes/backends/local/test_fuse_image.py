@@ -1,4 +1,4 @@
-"""Which writes a flush error strikes, without a kernel."""
+"""Which writes a flush error affects, without a kernel."""
 
 from pathlib import Path
 from unittest import mock

@@ -69,7 +69,7 @@ async def main():
         await cluster.down()
         await cluster.down()
         assert left(directory) == ([], False), left(directory)
-    # A machine that can't start: its part of the directory is a file.
+    # A machine that cannot start: its part of the directory is a file.
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2"), directory=directory))
     (directory / "machines").mkdir(exist_ok=True)
     (directory / "machines" / "n2").write_text("in the way")
@@ -78,7 +78,7 @@ async def main():
     except AckedError as error:
         print(type(error).__name__, str(error).split(":")[0])
     await cluster.down()
-    assert (left(directory)[0], os.listdir(directory / "machines")) == ([], ["n2"]), "only the stranger's file stays"
+    assert (left(directory)[0], os.listdir(directory / "machines")) == ([], ["n2"]), "only the user's file stays"
 asyncio.run(main())
 """
 
@@ -110,10 +110,15 @@ except AckedError as error:
     ("entered", "names", "directory", "error"),
     [
         ("not entered", "one", "/tmp/x", "HarnessError LocalBackend.enter() must be called"),
-        ("entered", "names", "/tmp/x", "UsageError a cluster has up to 253 machines, none called 'clients'"),
-        ("entered", "many", "/tmp/x", "UsageError a cluster has up to 253 machines"),
-        ("entered", "one", "/run/x", "UsageError /run/x can't be seen on the machines"),
-        ("entered", "one", "/dev/shm/x", "UsageError /dev/shm/x can't be seen on the machines"),
+        (
+            "entered",
+            "names",
+            "/tmp/x",
+            "UsageError a cluster can have at most 253 machines, and none may be called 'clients'",
+        ),
+        ("entered", "many", "/tmp/x", "UsageError a cluster can have at most 253 machines"),
+        ("entered", "one", "/run/x", "UsageError /run/x is not visible on the machines"),
+        ("entered", "one", "/dev/shm/x", "UsageError /dev/shm/x is not visible on the machines"),
     ],
 )
 def test_an_impossible_cluster_is_refused(entered: str, names: str, directory: str, error: str) -> None:

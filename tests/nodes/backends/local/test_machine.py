@@ -24,7 +24,7 @@ async def commands(cluster: LocalCluster) -> None:
     assert n1.directory.encode() + b"\n" == (await n1.run(["sh", "-c", "cd; pwd"])).stdout
     environment = (await n1.run(["env"])).stdout.decode().splitlines()
     assert {line.split("=")[0] for line in environment} <= {"PATH", "HOME", "LANG"}, environment
-    await raises_node_error(n1.run(["no-such-program"]), "n1: can't start no-such-program")
+    await raises_node_error(n1.run(["no-such-program"]), "n1: cannot start no-such-program")
 
 
 def test_commands_have_input_output_status_and_a_small_environment(tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ while True: subprocess.run(["true"])
         await n1.resume()
 
 
-def test_pause_holds_processes_that_fork_all_the_time(tmp_path: Path) -> None:
+def test_pause_stops_processes_that_fork_all_the_time(tmp_path: Path) -> None:
     on_cluster(pause_of_a_family, tmp_path, machines=1)
 
 

@@ -211,7 +211,7 @@ def test_an_ignored_signal_stays_ignored() -> None:
         process.send_signal(signal.SIGHUP)
         process.send_signal(signal.SIGTERM)
         assert process.stdout is not None
-        assert process.stdout.readline() == "got SIGTERM\n", "nohup must keep its guarantee"
+        assert process.stdout.readline() == "got SIGTERM\n", "nohup must still protect the run"
 
 
 def test_ctrl_z_does_not_stop_the_supervisor() -> None:

@@ -29,7 +29,7 @@ async def twice(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("one", ["sleep", "60"])
     await raises_node_error(n1.start("one", ["sleep", "60"]), "one is running already")
-    await raises_node_error(n1.start("two", ["no-such-program"]), "can't start no-such-program")
+    await raises_node_error(n1.start("two", ["no-such-program"]), "cannot start no-such-program")
 
 
 def test_a_name_belongs_to_one_process_at_a_time(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ async def by_itself(cluster: LocalCluster, unexpected_exits: list[UnexpectedExit
     assert unexpected_exits[0].description == "silent on n1 exited with status 0 (logs/n1/silent.log)"
 
 
-def test_a_process_that_dies_by_itself_is_reported_with_its_last_output(tmp_path: Path) -> None:
+def test_a_process_that_crashes_by_itself_is_reported_with_its_last_output(tmp_path: Path) -> None:
     on_cluster(by_itself, tmp_path, machines=1)
 
 
@@ -108,15 +108,15 @@ async def lost_machine(cluster: LocalCluster, unexpected_exits: list[UnexpectedE
     command = asyncio.create_task(n1.run(["sleep", "60"]))
     await until(somebody_on(n1, 3), "all three run")
     os.kill(init_of(n1), signal.SIGKILL)
-    await raises_node_error(command, "n1 is gone: its PID 1 died")
+    await raises_node_error(command, "n1 is gone: its PID 1 exited")
     await until(lambda: bool(unexpected_exits), "the loss is reported")
     await until(nobody_on(n1), "all went along")
     assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == [MACHINE], (
         "its processes are no news of their own"
     )
     assert unexpected_exits[0].description == "the machine n1 is gone, with all that ran on it"
-    await raises_node_error(n1.run(["true"]), "n1 is gone: its PID 1 died")
-    await raises_node_error(n1.start("store", ["true"]), "n1 is gone: its PID 1 died")
+    await raises_node_error(n1.run(["true"]), "n1 is gone: its PID 1 exited")
+    await raises_node_error(n1.start("store", ["true"]), "n1 is gone: its PID 1 exited")
     assert not await n1.kill()
     await n1.pause()
     await n1.resume()
@@ -128,7 +128,7 @@ async def lost_machine(cluster: LocalCluster, unexpected_exits: list[UnexpectedE
     assert not Path(n1.directory).parents[1].exists()
 
 
-def test_a_machine_whose_pid_1_dies_is_reported_once_and_torn_down(tmp_path: Path) -> None:
+def test_a_machine_whose_pid_1_crashes_is_reported_once_and_torn_down(tmp_path: Path) -> None:
     on_cluster(lost_machine, tmp_path, machines=2)
 
 
@@ -137,7 +137,7 @@ async def stuck_machine(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
     await n1.start("store", ["sleep", "60"])
     os.kill(init_of(n1), signal.SIGSTOP)
-    await raises_node_error(n1.run(["true"]), "n1: its PID 1 gives no answer for 0.2 s")
+    await raises_node_error(n1.run(["true"]), "n1: its PID 1 did not answer within 0.2 s")
     await asyncio.wait_for(cluster.down(), 60)
     assert not await n1.alive()
 
@@ -158,7 +158,7 @@ async def torn_down_under(cluster: LocalCluster) -> None:
         assert str(error).startswith("n1 lost its power during sh -c 'trap"), error
         assert "\n" not in str(error), "one line"
     else:
-        raise AssertionError("the command can't have ended")
+        raise AssertionError("the command cannot have ended")
 
 
 def test_a_command_that_never_returns_does_not_hold_up_tearing_down(tmp_path: Path) -> None:

@@ -99,7 +99,7 @@ async def overlapping(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("ip", [4, 6])
-def test_faults_add_up_and_outlive_cuts_and_reboots(tmp_path: Path, ip: int) -> None:
+def test_faults_add_up_and_outlive_partitions_and_reboots(tmp_path: Path, ip: int) -> None:
     on_cluster(overlapping, tmp_path, machines=2, ip=ip)
 
 

@@ -13,7 +13,7 @@ from tests.support.backends.machine_checks import nobody_on
 pytestmark = pytest.mark.needs("machines")
 
 
-def test_a_cut_is_one_way_and_of_both_ip_versions(tmp_path: Path) -> None:
+def test_a_partition_is_one_way_and_of_both_ip_versions(tmp_path: Path) -> None:
     on_cluster(one_way, tmp_path)
 
 
@@ -33,7 +33,7 @@ def test_broadcasts_and_multicasts_are_cut_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("ip", [4, 6])
-def test_cuts_add_up_by_key_and_each_is_mended_by_its_own(tmp_path: Path, ip: int) -> None:
+def test_partitions_add_up_by_key_and_each_is_healed_by_its_own(tmp_path: Path, ip: int) -> None:
     on_cluster(keys, tmp_path, ip=ip)
 
 
@@ -44,10 +44,10 @@ async def cancelled(cluster: LocalCluster) -> None:
         cut.cancel()
         await asyncio.wait([cut])
         await cluster.mend("key")
-        assert not await cluster.dropped(), f"a cut that was cancelled after {delay_ms} ms can't be mended"
+        assert not await cluster.dropped(), f"a cut that was cancelled after {delay_ms} ms cannot be healed"
 
 
-def test_a_cut_whose_caller_was_cancelled_is_mended_all_the_same(tmp_path: Path) -> None:
+def test_a_partition_whose_caller_was_cancelled_is_healed_all_the_same(tmp_path: Path) -> None:
     on_cluster(cancelled, tmp_path, machines=2)
 
 
@@ -65,7 +65,7 @@ async def reboot(cluster: LocalCluster) -> None:
     await until(nobody_on(n1), "n1 is idle")
 
 
-def test_a_cut_outlives_the_machines_reboot(tmp_path: Path) -> None:
+def test_a_partition_outlives_the_machines_reboot(tmp_path: Path) -> None:
     on_cluster(reboot, tmp_path)
 
 
@@ -79,5 +79,5 @@ async def no_noise(cluster: LocalCluster) -> None:
     )
 
 
-def test_a_cut_of_an_idle_network_counts_no_dropped_packets(tmp_path: Path) -> None:
+def test_a_partition_of_an_idle_network_counts_no_dropped_packets(tmp_path: Path) -> None:
     on_cluster(no_noise, tmp_path)

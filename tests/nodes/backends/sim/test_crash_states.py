@@ -244,7 +244,7 @@ def after_failed_flushes(work: Work) -> Iterator[tuple[str, SimulatedDisk, Guara
 @pytest.mark.parametrize("work", sample(WORKS, [group_commit, rotation, meta]))
 def test_the_store_does_not_rely_on_the_page_cache_after_a_failed_flush(work: Work) -> None:
     for failed, disk, guarantee in after_failed_flushes(work):
-        assert disk.faults.bites[DiskFault.FLUSH_ERROR] == 1
+        assert disk.faults.effect_counts[DiskFault.FLUSH_ERROR] == 1
         live_on(disk, guarantee, f"{failed} failed, then")
 
 

@@ -82,7 +82,8 @@ HAND_MADE: dict[str, list[Operation]] = {
     ],
     "emptied, written back, made longer": [
         ("write", "/f", 0, A), ("sync", "/f"), ("sync_directory", "/"),
-        ("truncate", "/f"), ("write", "/f", 600, b"x" * 4000), ("writeback", "/f", 0, 8192), ("sync_directory", "/"),
+        ("truncate", "/f"), ("write", "/f", 600, b"x" * 4000), ("writeback", "/f", 0, 8192),
+        ("sync_directory", "/"),
     ],
     "made longer with a hole": [
         ("write", "/f", 0, b"head"), ("sync", "/f"), ("sync_directory", "/"), ("write", "/f", 9000, b"far"),

@@ -27,14 +27,14 @@ def test_a_lying_flush_makes_nothing_durable() -> None:
     view.sync(descriptor)
     disk.faults.lying = True
     view.sync(descriptor)
-    assert not disk.faults.bites, "there was nothing to lie about"
+    assert not disk.faults.effect_counts, "there was nothing to lie about"
     view.write(descriptor, b"abc", 0)
     view.sync(descriptor)
     view.sync_data(descriptor)
     view.end_sync(view.begin_sync(descriptor))
     view.open(Path("/g"), create=True)
     view.sync_directory(ROOT)
-    assert disk.faults.bites == {DiskFault.LYING_FLUSH: 4}
+    assert disk.faults.effect_counts == {DiskFault.LYING_FLUSH: 4}
     assert disk.durable_bytes(F) == b""
     disk.power_cut()
     assert disk.contents() == {"/": None, "/f": b""}
@@ -65,7 +65,7 @@ def test_a_failed_flush_raises_once_and_its_data_is_never_written() -> None:
     assert disk.durable_bytes(F) == b"\0\0\0d"
     disk.power_cut()
     assert read_file(disk, F) == b"\0\0\0d"
-    assert disk.faults.bites == {DiskFault.FLUSH_ERROR: 1}
+    assert disk.faults.effect_counts == {DiskFault.FLUSH_ERROR: 1}
 
 
 def test_a_flush_in_two_steps_fails_at_its_end() -> None:
@@ -94,7 +94,7 @@ def test_a_full_disk_takes_nothing_more_and_changes_nothing() -> None:
         with pytest.raises(OSError, match="No space left"):
             call()
     assert (view.size(descriptor), view.size(other), disk.used_bytes) == (1000, 0, 1000)
-    assert disk.faults.bites == {DiskFault.FULL: 3}
+    assert disk.faults.effect_counts == {DiskFault.FULL: 3}
     disk.faults.capacity_bytes = 1001
     view.write(other, b"z", 0)
 
@@ -133,7 +133,7 @@ def test_a_stalled_flush_takes_longer() -> None:
     assert disk.stalled_ns() == 0
     disk.faults.stall_ns = 5_000_000
     assert disk.stalled_ns() == 5_000_000
-    assert disk.faults.bites == {DiskFault.SLOW: 1}
+    assert disk.faults.effect_counts == {DiskFault.SLOW: 1}
 
 
 def test_a_rotten_bit_shows_at_once_and_after_a_power_cut() -> None:
@@ -148,7 +148,7 @@ def test_a_rotten_bit_shows_at_once_and_after_a_power_cut() -> None:
     assert (damaged[at] ^ b"abc"[at]).bit_count() == 1
     disk.power_cut()
     assert read_file(disk, F) == damaged
-    assert disk.faults.bites == {}, "the caller counts flipped bits"
+    assert disk.faults.effect_counts == {}, "the caller counts flipped bits"
 
 
 def test_pending_writes_hide_a_rotten_bit() -> None:
@@ -170,4 +170,4 @@ def test_disk_faults_belong_to_the_machine_and_stay_with_a_new_disk() -> None:
     view = disk.view("b")
     view.open(F, create=True)
     view.sync_directory(ROOT)
-    assert disk.faults.bites == {DiskFault.LYING_FLUSH: 1}
+    assert disk.faults.effect_counts == {DiskFault.LYING_FLUSH: 1}

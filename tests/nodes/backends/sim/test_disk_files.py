@@ -131,7 +131,7 @@ def test_the_harness_puts_and_gets_files() -> None:
 # Processes
 
 
-def test_a_lock_belongs_to_a_process_until_it_dies() -> None:
+def test_a_lock_belongs_to_a_process_until_it_crashes() -> None:
     disk = SimulatedDisk(Seeded(1))
     first, second = disk.view("first"), disk.view("second")
     first.lock(F)
@@ -206,7 +206,7 @@ def test_a_process_can_be_stopped_before_each_call_that_changes_something() -> N
 
 
 @pytest.mark.parametrize("fatal", ["make_directory", "open", "allocate", "write", "sync", "rename", "unlink"])
-def test_a_call_has_no_effect_if_the_process_dies_before_it(fatal: str) -> None:
+def test_a_call_has_no_effect_if_the_process_crashes_before_it(fatal: str) -> None:
     disk = SimulatedDisk(Seeded(1))
     disk.write_file(Path("/old"), b"old")
 

@@ -26,7 +26,7 @@ def write_and_flush(little: Little, data: bytes, *, at: int = 0) -> None:
         little["n1"].disk.release("test")
 
 
-def test_a_probe_of_a_sound_disk_is_durable_and_leaves_nothing(world: World) -> None:
+def test_a_probe_of_a_healthy_disk_is_durable_and_leaves_nothing(world: World) -> None:
     async def scenario(little: Little) -> None:
         before = little["n1"].disk.contents()
         probe = await little["n1"].probe_disk()
@@ -60,7 +60,7 @@ def test_a_lying_flush_ends_with_its_last_key_and_then_flushes_the_data(world: W
     world.run(scenario)
 
 
-def test_a_flush_error_strikes_the_system_and_no_probe(world: World) -> None:
+def test_a_flush_error_affects_the_system_and_no_probe(world: World) -> None:
     async def scenario(little: Little) -> None:
         machine = little["n1"]
         create_file(little)
@@ -75,7 +75,7 @@ def test_a_flush_error_strikes_the_system_and_no_probe(world: World) -> None:
     world.run(scenario)
 
 
-def test_a_healed_fault_that_never_struck_has_no_effect(world: World) -> None:
+def test_a_healed_fault_that_never_took_effect_has_no_effect(world: World) -> None:
     async def scenario(little: Little) -> None:
         machine = little["n1"]
         create_file(little)

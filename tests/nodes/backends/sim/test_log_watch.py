@@ -1,4 +1,4 @@
-"""The log watch reports the valid entries on a simulated disk that a power cut can't take."""
+"""The log watch reports the valid entries on a simulated disk that a power cut cannot take."""
 
 from pathlib import Path
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from harness.errors import HarnessError
-from nodes.backends.sim.loop import STANDSTILL, Owner, ProcessExited, VirtualLoop
+from nodes.backends.sim.loop import BUSY_LOOP_CALLBACKS, Owner, ProcessExited, VirtualLoop
 from tests.support.sim.little_cluster import run
 
 S = 1_000_000_000
@@ -66,7 +66,7 @@ def test_a_cancelled_event_does_not_run() -> None:
     run(scenario)
 
 
-def test_a_loop_in_which_time_can_not_pass_ends_with_an_error() -> None:
+def test_a_loop_in_which_time_cannot_pass_ends_with_an_error() -> None:
     def again(schedule: Callable[..., object]) -> None:
         schedule(again, schedule)
 
@@ -84,7 +84,7 @@ def test_a_loop_in_which_time_can_not_pass_ends_with_an_error() -> None:
         await asyncio.sleep(1)
 
     for scenario in (soon, later):
-        with pytest.raises(HarnessError, match=r"stands still at 0\.000 s"):
+        with pytest.raises(HarnessError, match=r"is in a busy loop at 0\.000 s"):
             run(scenario)
 
 
@@ -96,14 +96,14 @@ def test_a_standstill_is_detected_again_when_the_loop_is_rerun() -> None:
 
     for _ in range(2):
         again()
-        with pytest.raises(HarnessError, match="stands still"):
+        with pytest.raises(HarnessError, match="is in a busy loop"):
             loop.run_forever()
     loop.close()
 
 
 def test_many_events_at_different_times_are_no_standstill() -> None:
     async def scenario() -> None:
-        for number in range(STANDSTILL + 10):
+        for number in range(BUSY_LOOP_CALLBACKS + 10):
             here().scheduler.at_ns(number, int)
         await asyncio.sleep(1)
 
@@ -170,7 +170,7 @@ def test_a_task_that_waits_while_it_ends_is_ended_all_the_same() -> None:
     run(scenario)
 
 
-def test_a_process_may_die_of_what_it_does_and_nobody_else_is_hurt() -> None:
+def test_a_process_can_crash_without_affecting_others() -> None:
     async def scenario() -> None:
         owner, seen = Owner(), list[str]()
 

@@ -8,14 +8,14 @@ import pytest
 
 from harness.api.capabilities import PacketCounts, PacketFaults
 from nodes.backends.links import BASE_NS, SPREAD_NS, PacketLink, PacketNetwork, combine
-from nodes.backends.sim.random_streams import Tape
+from nodes.backends.sim.random_streams import RandomStreams
 
 MS = 1_000_000
 MANY = 5000
 
 
 def link(faults: PacketFaults | None = None, *, seed: int = 1) -> PacketLink:
-    found = PacketNetwork(Tape(seed).stream).between("n1", "n2")
+    found = PacketNetwork(RandomStreams(seed).stream).between("n1", "n2")
     found.set_faults("a", faults)
     return found
 
@@ -37,12 +37,12 @@ def test_a_healthy_link_has_a_base_latency_with_a_long_tail() -> None:
 
 def test_the_same_seed_gives_the_same_times_and_each_direction_has_its_own() -> None:
     assert times(link(seed=3)) == times(link(seed=3)) != times(link(seed=4))
-    links = PacketNetwork(Tape(1).stream)
+    links = PacketNetwork(RandomStreams(1).stream)
     assert times(links.between("n1", "n2")) != times(links.between("n2", "n1"))
 
 
 def test_a_link_draws_the_same_whatever_happens_on_others() -> None:
-    alone, among = PacketNetwork(Tape(1).stream), PacketNetwork(Tape(1).stream)
+    alone, among = PacketNetwork(RandomStreams(1).stream), PacketNetwork(RandomStreams(1).stream)
     times(among.between("n1", "n3"))
     assert times(alone.between("n1", "n2")) == times(among.between("n1", "n2"))
 
@@ -117,7 +117,7 @@ def test_probes_are_treated_alike_and_not_counted() -> None:
 
 
 def test_a_clog_releases_packets_in_order_when_its_last_key_is_removed() -> None:
-    links, heard = PacketNetwork(Tape(1).stream), list[int]()
+    links, heard = PacketNetwork(RandomStreams(1).stream), list[int]()
     for key in ("a", "b"):
         asyncio.run(links.clog(key, [("n1", "n2")]))
     one = links.between("n1", "n2")
@@ -131,7 +131,7 @@ def test_a_clog_releases_packets_in_order_when_its_last_key_is_removed() -> None
 
 
 def test_only_links_that_are_cut_report_dropped_packets() -> None:
-    links = PacketNetwork(Tape(1).stream)
+    links = PacketNetwork(RandomStreams(1).stream)
     asyncio.run(links.cut("a", [("n1", "n2")]))
     links.between("n1", "n2").drop()
     assert asyncio.run(links.dropped()) == {("n1", "n2"): 1}

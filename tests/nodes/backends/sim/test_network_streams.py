@@ -69,7 +69,7 @@ def test_lost_data_arrives_after_the_retransmission_timeout(world: World) -> Non
     world.run(scenario)
 
 
-def test_the_longer_a_cut_the_longer_the_pauses_between_tries(world: World) -> None:
+def test_the_longer_a_partition_the_longer_the_pauses_between_tries(world: World) -> None:
     async def scenario(little: Little) -> tuple[int, float]:
         pair = await Pair(little).open()
         await little.cluster.cut("c", THERE)
@@ -77,16 +77,16 @@ def test_the_longer_a_cut_the_longer_the_pauses_between_tries(world: World) -> N
         await asyncio.sleep(10)
         (dropped,) = (await little.cluster.dropped()).values()
         await little.cluster.mend("c")
-        mended = little.loop.time()
+        healed = little.loop.time()
         await within(10, lambda: pair.far.heard)
-        return dropped, little.loop.time() - mended
+        return dropped, little.loop.time() - healed
 
     dropped, late = world.run(scenario)
     assert dropped == 7, "at once, and after 0.2, 0.6, 1.4, 3, 6 and 9 s"
     assert 1 < late < 3.1
 
 
-def test_after_a_cut_everything_comes_soon_once_the_first_has_got_through(world: World) -> None:
+def test_after_a_partition_everything_comes_soon_once_the_first_has_got_through(world: World) -> None:
     async def scenario(little: Little) -> None:
         pair = await Pair(little).open()
         await little.cluster.cut("c", THERE)
@@ -115,7 +115,7 @@ def test_a_one_way_cut_stops_one_direction(world: World) -> None:
     world.run(scenario)
 
 
-def test_probes_of_a_cut_are_not_counted(world: World) -> None:
+def test_probes_of_a_partition_are_not_counted(world: World) -> None:
     async def scenario(little: Little) -> None:
         await little.cluster.cut("c", BOTH)
         await little.cluster.shape("w", BOTH, PacketFaults(delay_ns=MS))
@@ -137,7 +137,7 @@ def test_connections_are_refused_where_nobody_listens(world: World) -> None:
     world.run(scenario)
 
 
-def test_a_cut_during_a_connect_delays_it(world: World) -> None:
+def test_a_partition_during_a_connect_delays_it(world: World) -> None:
     async def scenario(little: Little) -> None:
         await little.listen("n1", Line)
         begin = little.loop.time()
@@ -271,7 +271,7 @@ def test_a_paused_process_is_connected_to_and_learns_of_it_later(world: World) -
     world.run(scenario)
 
 
-def test_a_process_that_dies_while_it_connects_leaves_no_connection(world: World) -> None:
+def test_a_process_that_crashes_while_it_connects_leaves_no_connection(world: World) -> None:
     async def scenario(little: Little) -> None:
         made: list[Line] = []
 

@@ -63,7 +63,7 @@ def crash(world: World, point: Point, *, count: int, power: bool) -> tuple[list[
         (Point.FLUSHED, bytes(range(4))),
     ],
 )
-def test_a_crash_strikes_in_the_middle_of_a_step(
+def test_a_crash_happens_in_the_middle_of_a_step(
     world: World, point: Point, durable: bytes, power: bool
 ) -> None:
     printed, kept, victims = crash(world, point, count=4, power=power)
@@ -170,7 +170,7 @@ def test_a_kill_keeps_the_page_cache_and_frees_files(world: World) -> None:
     world.run(scenario)
 
 
-def test_a_flush_under_way_dies_with_its_process(world: World) -> None:
+def test_a_flush_under_way_crashes_with_its_process(world: World) -> None:
     async def scenario(little: Little) -> None:
         async def flushes(process: SimulatedProcess) -> None:
             process.files.make_directory(LOG.parent)

@@ -50,7 +50,7 @@ class Transport:
     def start(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
         self.on_frame, self.on_end = on_frame, on_end
         if self.agent.occupied:
-            self.say(encode({"refused": "another run has this machine"}))
+            self.say(encode({"refused": "this machine is in use by another run"}))
             return
         self.say(encode({"instance": self.agent.life, "received": self.agent.stream.received}))
 
@@ -124,7 +124,7 @@ def run(play: Callable[[AgentChannel, Agent, Ends], Coroutine[Any, Any, None]]) 
     asyncio.run(main())
 
 
-def test_a_request_made_during_a_cut_is_carried_out_once() -> None:
+def test_a_request_made_during_a_partition_is_carried_out_once() -> None:
     async def play(channel: AgentChannel, agent: Agent, ends: Ends) -> None:
         assert await channel.host.one() == "one"
         agent.lines[-1].deaf = True
@@ -143,7 +143,7 @@ def test_a_request_made_during_a_cut_is_carried_out_once() -> None:
 
 def test_a_request_that_is_too_long_is_refused_and_the_channel_goes_on() -> None:
     async def play(channel: AgentChannel, agent: Agent, ends: Ends) -> None:
-        with pytest.raises(NodeError, match=r"n1: upload can't be sent: .* too long"):
+        with pytest.raises(NodeError, match=r"n1: upload cannot be sent: .* too long"):
             await channel.host.upload("a", bytes(5 << 20))
         assert await channel.host.machine.processes.alive() == "machine.processes.alive"
 
@@ -158,7 +158,7 @@ def test_errors_of_the_machine_are_those_of_a_node() -> None:
     run(play)
 
 
-def test_a_restarted_agent_means_that_the_machine_is_lost() -> None:
+def test_a_restarted_agent_means_that_the_machine_is_given_up() -> None:
     async def play(channel: AgentChannel, agent: Agent, ends: Ends) -> None:
         agent.life, agent.stream = "second", ReliableStream()
         agent.lines[-1].deaf = True
@@ -207,7 +207,7 @@ def test_a_refused_channel_closes_its_connection_and_can_be_opened_later() -> No
     async def play(channel: AgentChannel, agent: Agent, ends: Ends) -> None:
         await channel.detach()
         agent.occupied = True
-        with pytest.raises(NodeError, match="n1: another run has this machine; it is free again once"):
+        with pytest.raises(NodeError, match="n1: this machine is in use by another run; wait until"):
             await channel.open()
         assert agent.lines[-1].ended_first and agent.lines[-1].closed
         agent.occupied, agent.life, agent.stream = False, "second", ReliableStream()
@@ -232,7 +232,7 @@ def test_a_machine_out_of_reach_is_gone_in_the_end(monkeypatch: pytest.MonkeyPat
     run(play)
 
 
-def test_a_connection_that_says_nothing_is_made_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_connection_is_reopened(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "QUIET_S", 0.1)
     monkeypatch.setattr(channels, "HEARTBEAT_S", 0.01)
 

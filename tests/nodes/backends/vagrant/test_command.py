@@ -45,7 +45,7 @@ def test_a_program_that_hangs_is_stopped_with_what_it_started(
         time.sleep(0.01)
 
 
-def test_a_program_that_does_not_heed_an_interrupt_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_program_that_does_not_react_to_an_interrupt_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command, "_GRACE_S", 0.2)
     with pytest.raises(NodeError, match="printed nothing"):
         asyncio.run(command.run(["sh", "-c", "trap '' INT; echo ready; sleep 1000"], silence_s=0.3))

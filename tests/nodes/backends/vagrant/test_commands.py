@@ -129,4 +129,4 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
     )
     test_cases = plan("ssh vagrant", *postgresql)
     assert test_cases["primary-destroyed"].operation_timeout_s == 5
-    assert "flush-pending" not in test_cases, "the disks of hosts can't fail"
+    assert "flush-pending" not in test_cases, "the disks of hosts cannot fail"

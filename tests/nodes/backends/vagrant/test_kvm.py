@@ -28,7 +28,7 @@ def test_a_kvm_that_cannot_start_a_guest_is_not_used() -> None:
     assert "no such CPU" in found.why
 
 
-def test_on_a_busy_host_kvm_is_judged_relative_to_emulation() -> None:
+def test_on_a_busy_host_kvm_is_measured_relative_to_emulation() -> None:
     assert verdict(accessible=True, emulated=GuestRun(30.0), native=GuestRun(9.0)).usable
     assert not verdict(accessible=True, emulated=GuestRun(9.0), native=GuestRun(30.0)).usable
 

@@ -57,7 +57,7 @@ def test_the_console_tail_has_the_last_lines_without_blank_ones(tmp_path: Path) 
     assert console(tmp_path, "n2") == []
 
 
-def test_a_console_that_can_not_be_read_says_so(tmp_path: Path) -> None:
+def test_a_console_that_cannot_be_read_says_so(tmp_path: Path) -> None:
     settings.save(PLAIN, tmp_path)
     (tmp_path / settings.CONSOLES / "n1.log").mkdir()
-    assert "can't be read" in console(tmp_path, "n1")[0]
+    assert "cannot be read" in console(tmp_path, "n1")[0]

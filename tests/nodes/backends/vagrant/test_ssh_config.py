@@ -38,9 +38,9 @@ def test_hosts_are_read_in_order() -> None:
 
 
 def test_incomplete_or_malformed_ssh_config_is_refused() -> None:
-    with pytest.raises(NodeError, match="how to log in on n1"):
+    with pytest.raises(NodeError, match="how to log in to n1"):
         parse_ssh_config("Host n1\n  HostName 10.0.0.1\n  User vagrant\n  IdentityFile /k\n")
-    with pytest.raises(NodeError, match="how to log in on n1"):
+    with pytest.raises(NodeError, match="how to log in to n1"):
         parse_ssh_config(PRINTED.replace("Port 22\n", "Port no\n", 1))
     with pytest.raises(NodeError, match="line 2: "):
         parse_ssh_config('Host n1\n  HostName "10.0.0.1\n')

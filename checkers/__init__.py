@@ -1,1 +1,1 @@
-"""Judges of whole runs and of anyone's history, and what they share."""
+"""The checkers, which analyze a recorded run or a history, and the evidence that they share."""

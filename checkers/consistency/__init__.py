@@ -1,1 +1,1 @@
-"""Checkers that need a whole run, with its contract, faults and reports. Each file holds one checker."""
+"""Checkers of what reads return, of transaction isolation, and of the recovery and convergence of the nodes."""

@@ -1,13 +1,11 @@
 """Checks that all nodes hold the same data at the end of a run.
 
-After recovery the harness reads every data node in full. Lists must be equal in order, and sets in any order. A
-write with an unknown outcome may still be on its way to some nodes, so a difference in such writes alone proves
-nothing. Nor does it prove anything that a node which still catches up lacks the latest writes.
+After recovery, the harness reads every data node in full. Lists must have the same elements in the same order, and
+sets must have the same elements. Two differences are inconclusive: a write with an unknown outcome may not have
+reached every node yet, and a node that is still catching up may lack the latest writes.
 
-Explains how the final states of nodes differ: which node is wrong, and in which way.
-
-One accident often leaves several kinds of difference on a node. A node that keeps a dropped entry, for example,
-lacks the entry that took its place. So all differences of one node count under the most specific kind.
+One bug often causes several kinds of difference on a node. For example, a node that keeps a dropped entry also
+lacks the entry that replaced it. All differences of one node are therefore reported under the most specific kind.
 """
 
 from collections import Counter, defaultdict
@@ -105,7 +103,7 @@ def _canonical(value: Any, *, ordered: bool) -> bytes:
 
 
 def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
-    """Yield what was different. `views` has the value on each node of the keys that differ."""
+    """Yield findings for the keys that differ. `views` maps each such key to its value on each node."""
     if not views:
         return
     unknown: dict[str, set[int]] = defaultdict(set)
@@ -192,7 +190,7 @@ _KINDS = _REPEATS, _KEEPS, _LACKS = ("repeats-a-write", "keeps-a-dropped-write",
 """The most specific kind comes first."""
 
 
-class _Flaw(Struct, frozen=True):
+class _Difference(Struct, frozen=True):
     kind: str
     node: str
     write: LedgerRow
@@ -201,42 +199,43 @@ class _Flaw(Struct, frozen=True):
 def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
     """Group the keys that differ, and yield each group with its diagnosis.
 
-    A key whose difference names no write, such as a counter, joins a group if only that group's nodes deviate.
+    A key whose difference cannot be traced to a write, such as a counter, joins an existing group if it differs
+    only on nodes that are already known to be wrong.
     """
-    uneven = {key: list(_uneven(facts, key, shown)) for key, shown in views.items()}
-    owed = (times for found in uneven.values() for write, times in found if _owed(facts, write))
-    gapped = {node for times in owed for node in times if not times[node]}
+    uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
+    required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))
+    gapped = {node for times in required for node in times if not times[node]}
     flaws = {
         key: [flaw for write, times in found for flaw in _flaws(write, times, gapped)]
         for key, found in uneven.items()
     }
-    worst: dict[str, _Flaw] = {}
+    worst: dict[str, _Difference] = {}
     for flaw in sorted((flaw for found in flaws.values() for flaw in found), key=_rank):
         worst.setdefault(flaw.node, flaw)
     groups: dict[str, list[str]] = {}
     for key, found in flaws.items():
-        sound = {repr(view) for node, view in views[key].items() if node not in worst}
-        nodes = [flaw.node for flaw in found] or (list(worst) if len(sound) <= 1 else [])
+        correct_views = {repr(view) for node, view in views[key].items() if node not in worst}
+        nodes = [flaw.node for flaw in found] or (list(worst) if len(correct_views) <= 1 else [])
         kind = min((worst[node].kind for node in nodes), key=_KINDS.index, default="")
         groups.setdefault(kind, []).append(key)
     for kind, keys in groups.items():
         title = f"the nodes ended with different data in {plural(len(keys), 'key')}"
         own = sorted((flaw for key in keys for flaw in flaws[key]), key=_rank)
         diagnosis = (
-            _of_writes(facts, title, kind, own, views)
+            _diagnose_writes(facts, title, kind, own, views)
             if own
-            else _of_values(facts, title, keys[0], views[keys[0]])
+            else _diagnose_values(facts, title, keys[0], views[keys[0]])
         )
         others = _changes(facts, {key: views[key] for key in keys})
         yield keys, replace(diagnosis, operations=[*diagnosis.operations, *others])
 
 
-def _rank(flaw: _Flaw) -> tuple[int, int]:
+def _rank(flaw: _Difference) -> tuple[int, int]:
     return _KINDS.index(flaw.kind), flaw.write.call_ns
 
 
-def _uneven(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
-    """Yield the writes that the nodes don't hold equally often, each with its count on every node."""
+def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow, Mapping[str, int]]]:
+    """Yield each write that occurs more often on some nodes than on others, with its count on every node."""
     counts = {node: Counter(each for each in view if isinstance(each, int)) for node, view in views.items()}
     rows = facts.rows_of(key)
     for row, value in zip(rows.tolist(), facts.ledger.value[rows].tolist(), strict=True):
@@ -245,19 +244,21 @@ def _uneven(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[LedgerRow
             yield facts.ledger.write(row), times
 
 
-def _owed(facts: RunFacts, write: LedgerRow) -> bool:
+def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
     """Return whether a write was acknowledged, and no reported election dropped it."""
     if facts.final_primary_epoch is not None and write.epoch is not None and write.offset is not None:
         return facts.lineage.contains(facts.final_primary_epoch, write.epoch, write.offset) is not False
     return bool(facts.ledger.outcome[write.row] == OK)
 
 
-def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Flaw]:
-    """Blame nodes for an uneven write. The `gapped` nodes lack writes that they owe, so they prove nothing."""
+def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Difference]:
+    """Return the nodes that are wrong about a write. `gapped` nodes are already known to lack required writes."""
     without, most = [node for node in times if not times[node]], max(times.values())
     if most == 1 and all(node in gapped for node in without):
-        return [_Flaw(_LACKS, node, write) for node in without]
-    return [_Flaw(_REPEATS if most > 1 else _KEEPS, node, write) for node in times if times[node] == most]
+        return [_Difference(_LACKS, node, write) for node in without]
+    return [
+        _Difference(_REPEATS if most > 1 else _KEEPS, node, write) for node in times if times[node] == most
+    ]
 
 
 def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
@@ -274,11 +275,11 @@ def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
 def _sentence(facts: RunFacts, wrong: str) -> str:
     if facts.run.catching_up:
         return f"Lag does not explain that {wrong}."
-    return f"All nodes said that they had caught up, but {wrong}."
+    return f"All nodes reported that they had caught up, but {wrong}."
 
 
-def _of_writes(
-    facts: RunFacts, title: str, kind: str, flaws: Sequence[_Flaw], views: Mapping[str, Views]
+def _diagnose_writes(
+    facts: RunFacts, title: str, kind: str, flaws: Sequence[_Difference], views: Mapping[str, Views]
 ) -> Diagnosis:
     node, write = flaws[0].node, flaws[0].write
     others = listed(views[write.key].keys() - {flaw.node for flaw in flaws if flaw.write == write})
@@ -302,7 +303,7 @@ def _of_writes(
     return with_explanation(diagnosis, *write_steps(facts, write), *faults, read)
 
 
-def _of_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis:
+def _diagnose_values(facts: RunFacts, title: str, key: str, views: Views) -> Diagnosis:
     (one, first), *rest = sorted(views.items())
     other, second = next(((node, view) for node, view in rest if view != first), rest[0])
     reordered = Counter(map(repr, first)) == Counter(map(repr, second))

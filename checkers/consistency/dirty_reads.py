@@ -1,12 +1,13 @@
 """Checks for dirty reads: reads of values that were lost later.
 
-With `on_ack`, a write becomes readable once it has the guaranteed copies. So a value that a read showed may vanish
-only if the contract permits the loss, even if the writer never got an answer. With `on_apply`, dirty reads are
-allowed and only counted. A write with an unknown outcome that becomes visible later is no dirty read.
+With the visibility `on_ack`, a write becomes readable once it has the guaranteed copies. A value that a read
+showed may then disappear only if the contract permits the loss, even if the writer never received a reply. With
+`on_apply`, dirty reads are allowed and are only counted. It is not a dirty read if a write with an unknown
+outcome becomes visible later.
 
-Eager replicas may show a write that still waits for its copies. That write is judged only if a primary showed
-it, and a replaced primary counts as a replica there. With `peek_shows_pending_writes` it is judged only if
-another read than `peek` showed it. The guarantee `READS_LAST` forbids every dirty read.
+With `replicas_show_pending_writes`, an unacknowledged write is checked only if the current primary showed it. With
+`peek_shows_pending_writes`, it is checked only if a read other than `peek` showed it. The guarantee `READS_LAST`
+forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -51,8 +52,8 @@ from harness.history.history import INFO, OK
 from harness.text import plural
 
 _UNACKNOWLEDGED = "never-acknowledged"
-_CURE = (
-    " Only `peek` showed such writes. If it may show writes that still wait, set `peek_shows_pending_writes` "
+_PEEK_HINT = (
+    " Only `peek` showed such writes. If `peek` may show pending writes, set `peek_shows_pending_writes` "
     "(in YAML: `eager_peek`) in the contract."
 )
 
@@ -74,13 +75,13 @@ class DirtyReads(Checker):
             return replace(
                 not_applicable(self.name, "no read of a client showed a value"), statistics=_statistics(())
             )
-        losses = sorted(_read_and_lost(facts), key=lambda lost: _sighting(facts, lost).return_ns)
+        losses = sorted(_read_and_lost(facts), key=lambda lost: _first_read(facts, lost).return_ns)
         statistics = _statistics(losses)
         summary = f"reads showed {plural(len(losses), 'element')} that did not last"
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
         if not losses:
-            if early := len(run.derived(Sightings).absent) - len(run.derived(_judged_sightings)):
+            if early := len(run.derived(Sightings).absent) - len(run.derived(_checked_reads)):
                 who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
                 summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
                 return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
@@ -94,7 +95,7 @@ class DirtyReads(Checker):
 
 def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
     """Yield the lost writes that a client read before the clients stopped."""
-    classifier, absent = LossClassifier(facts), facts.run.derived(_judged_sightings)
+    classifier, absent = LossClassifier(facts), facts.run.derived(_checked_reads)
     writes = facts.ledger.absent() if absent else {}
     acknowledged = []
     for element, seen in absent.items():
@@ -116,10 +117,10 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
 
 
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
-    """Return whether a read had the right to show a write with fewer copies than the mode guarantees.
+    """Return whether a read was allowed to show a write with fewer copies than the mode guarantees.
 
-    A promoted node shows all that it has inherited. A primary may also have degraded by then. Without reports,
-    only the next sample of the node that answered as the primary can rule that out.
+    A promoted node may show everything that it has inherited, and so may a degraded primary. Without node events,
+    a primary is assumed to be degraded unless its next status sample shows otherwise.
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
@@ -135,24 +136,24 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool
     return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
 
 
-def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
-    """Return the lost elements that a read had no right to show early, each with the first such read."""
-    facts, sightings = RunFacts(run), run.derived(Sightings)
+def _checked_reads(run: RecordedRun) -> dict[Element, Sighting]:
+    """Return the lost elements that a read was not allowed to show early, each with the first such read."""
+    facts, anomalies = RunFacts(run), run.derived(Sightings)
     on_replicas = run.contract.reads.replicas_show_pending_writes
     in_peek = run.contract.reads.peek_shows_pending_writes
-    if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not sightings.absent:
-        return sightings.absent
+    if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not anomalies.absent:
+        return anomalies.absent
     writes = facts.ledger.absent()
     waiting = {element for element, write in writes.items() if facts.ledger.outcome[write.row] == INFO}
     found = {
         element: seen
-        for element, seen in sightings.absent.items()
+        for element, seen in anomalies.absent.items()
         if element not in waiting or seen.call_ns >= run.stopped_ns
     }
     samples: dict[str | None, list[StatusSample]] = defaultdict(list)
     for sample in run.statuses:
         samples[sample.node].append(sample)
-    for read in facts.run.history.with_ids(sightings.saw_absent):
+    for read in facts.run.history.with_ids(anomalies.saw_absent):
         if read.call_ns >= run.stopped_ns or (in_peek and read.f == "peek"):
             continue
         if not on_replicas or _by_primary(
@@ -164,7 +165,7 @@ def _judged_sightings(run: RecordedRun) -> dict[Element, Sighting]:
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
-    """Return whether a primary answered. A named node must have said so in every sample around the read."""
+    """Return whether a primary answered. A named node must be primary in every status sample around the read."""
     if read.f not in NODE_READS:
         return True
     newest = terms.newest(read.call_ns)
@@ -176,8 +177,8 @@ def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) 
     return {sample.role for sample in around} == {Role.PRIMARY}
 
 
-def _sighting(facts: RunFacts, lost: LostElement) -> Sighting:
-    return facts.run.derived(_judged_sightings)[lost.write.key, lost.write.value]
+def _first_read(facts: RunFacts, lost: LostElement) -> Sighting:
+    return facts.run.derived(_checked_reads)[lost.write.key, lost.write.value]
 
 
 def _statistics(losses: Sequence[LostElement]) -> dict[str, int]:
@@ -194,15 +195,15 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
         lines=(
             f"{at(write.call_ns)}: called",
             f"{at(write.end_ns)}: acknowledged" if acknowledged else "the writer never learned the outcome",
-            str(_sighting(facts, lost)),
+            str(_first_read(facts, lost)),
             f"{status}: {lost.classification.reason}",
         ),
     )
 
 
 def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
-    """Diagnose dirty reads. Those of acknowledged writes follow from the loss of these writes."""
-    write, seen, found, ledger = first.write, _sighting(facts, first), first.classification, facts.ledger
+    """Diagnose dirty reads. Dirty reads of acknowledged writes are grouped under the loss of those writes."""
+    write, seen, found, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
     elements = {(each.key, each.value) for each in writes}
     kinds = Counter(
@@ -211,7 +212,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
     reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED
-    curable = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
+    needs_hint = unanswered and set(kinds) == {"peek"} and facts.run.guarantee is not Guarantee.READS_LAST
     what = "had seen unacknowledged writes that were lost" if unanswered else "had seen the lost writes"
     before = last_fault(facts.run.injections, [seen.node], seen.return_ns)
     faults = [each for each in facts.run.injections if each.id in found.injections[:1] or each in before]
@@ -219,7 +220,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
         clause=f"{found.status}-dirty-read",
         title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
-        f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_CURE * curable}",
+        f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_PEEK_HINT * needs_hint}",
         operations=ids,
         follows=(f"durability/{found.status}-loss", "convergence"),
         through=_with_predecessors(facts, writes) if unanswered else list(zip(ids)),
@@ -233,7 +234,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
-    """Pair each write with the last one acknowledged before its call. A log that drops that one drops both."""
+    """Pair each write with the last write acknowledged before its call. Dropping the earlier write drops both."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged())
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]

@@ -1,27 +1,28 @@
 """Checks that the system recovers: it acknowledges writes after the last heal, and all nodes agree.
 
-A system that never acknowledges again keeps every guarantee of durability. The contract's rules for elections say
-which faults a cluster must survive (`harness.api.runbook`). Staying down is a violation if all of this is true:
+A system that stops acknowledging writes trivially keeps every durability guarantee, so recovery is checked too.
+The contract's election rules determine which faults a cluster must survive (see `harness.api.runbook`). A
+failure to recover is a violation if all of these conditions are met:
 
-- Every fault was healed. Failover needs no operator, or a primary answers together with enough replicas.
-- Enough members may vote. A wiped member has no vote until it reports that it has caught up.
+- Every fault was healed. Either failover is automatic, or a primary and enough replicas respond.
+- Enough members can vote. A wiped member cannot vote until it reports that it has caught up.
 - In `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
 
-Otherwise an operator may have promoted a node at the end. If the cluster still stays down, the check is
-inconclusive, because the cluster may need more than a promotion. An operator's help does not excuse a cluster that
-could have elected a primary itself.
+Otherwise an operator may promote a node at the end of the run. If the cluster still does not recover, the result
+is inconclusive, because it may need more than a promotion. If the cluster could have elected a primary itself,
+needing an operator is a violation.
 
-The check is also inconclusive while replicas still catch up, and under a living primary until the servers'
-timeouts for reconnecting have passed. TCP doubles its pause between retries, so a connection may stay silent
-after a partition for as long as the partition lasted.
+The result is also inconclusive while replicas are still catching up, and while a running primary is within the
+servers' reconnection timeouts. TCP doubles its retransmission interval, so a connection may stay idle after a
+partition for as long as the partition lasted.
 
 A degraded cluster that has all its disks must also return to full protection within the scenario's `recovery_s`.
 
-A cluster with too few disks for an election is right to stay down. But one of its nodes must report what it waits
-for (`harness.api.events.Waiting`) or that it refuses its disk, so that an operator can see the problem.
+A cluster with too few disks for an election is correct to stay down. However, one of its nodes must report what it
+is waiting for (`harness.api.events.Waiting`) or that its disk is damaged, so that an operator can see the problem.
 
-If a process died without a fault, something outside the run may have killed it, so the check is inconclusive. That
-can't happen in a simulation. There such a death is a violation, unless a fault struck the node's disk.
+If a process exited without a fault, something outside the run may have killed it, so the result is inconclusive.
+In a simulation that cannot happen, so the exit is a violation unless a fault affected the node's disk.
 """
 
 from collections.abc import Sequence
@@ -59,34 +60,36 @@ REPORT_WITHIN_S = 10.0
 """Nodes get at least this long to report what they wait for."""
 
 TCP_PAUSE_S = 120.0
-"""Linux's longest pause between two retransmissions."""
+"""The longest interval between two TCP retransmissions on Linux."""
 
 RESUME_S = 3.0
 """The time that servers get to resume after their timeouts have passed."""
 
 
 class Liveness(Checker):
-    """Checks that a cluster recovers if it can, and reports why if it can't."""
+    """Checks that a cluster recovers if it can, and that its nodes report the reason if it cannot."""
 
     name = "liveness"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Judge the end of the run. O(injections + events)."""
+        """Check the end of the run. O(injections + events)."""
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
-        if (unexpected_exit := _by_itself(run)) is not None:
+        if (unexpected_exit := _spontaneous_exit(run)) is not None:
             return self._violation(run, "no-crash", f"not all nodes recovered: {unexpected_exit.description}")
-        excuse, events = _excuse(run), _before_rescue(run)
-        why = runbook.reason(_due_contract(run), run.injections, events, counted=run.counted)
-        if excuse is not None and (why is None or not came_back):
-            return result_of(self.name, f"not expected to recover: {excuse}")
+        exemption, events = _why_recovery_is_optional(run), _before_rescue(run)
+        why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
+        if exemption is not None and (why is None or not came_back):
+            return result_of(self.name, f"not expected to recover: {exemption}")
         if why is not None:
-            if excuse is None and _silent(run, events):
-                return self._violation(run, "reports-waiting", f"no node says that it waits, though {why}")
+            if exemption is None and _failed_to_report_waiting(run, events):
+                return self._violation(
+                    run, "reports-waiting", f"no node reports that it is waiting, though {why}"
+                )
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
@@ -118,7 +121,7 @@ class Liveness(Checker):
         if run.recovered and run.final_primary is None:
             return inconclusive_result(self.name, "another primary took over while the nodes were read")
         if waiting := _may_still_recover(run):
-            return inconclusive_result(self.name, f"{waiting}; a longer recovery_s may decide")
+            return inconclusive_result(self.name, f"{waiting}; try a longer recovery_s")
         if not run.recovered:
             return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
@@ -135,14 +138,14 @@ class Liveness(Checker):
 
 
 def _has_primary(run: RecordedRun) -> bool:
-    """Return whether a primary lived while writes or replicas stood still."""
+    """Return whether a primary was running while writes or replication made no progress."""
     if run.recovered:
         return run.settled is False or bool(run.catching_up)
     return run.stalled_primary is not None
 
 
-def _due_contract(run: RecordedRun) -> Contract:
-    """Return the contract that says whether the cluster had to recover. A living primary needs no operator."""
+def _effective_contract(run: RecordedRun) -> Contract:
+    """Return the contract that decides whether recovery was required. A running primary needs no promotion."""
     contract = run.contract
     known = run.rescue is None and contract.failover.reconnect_s is not None
     if contract.failover.kind is Failover.MANUAL and known and _has_primary(run):
@@ -151,7 +154,7 @@ def _due_contract(run: RecordedRun) -> Contract:
 
 
 def _may_still_recover(run: RecordedRun) -> str | None:
-    """Return why a sound cluster may have needed more time, or None."""
+    """Return why a correct cluster may have needed more time, or None."""
     if run.catching_up:
         return f"{names(run.catching_up)} had not yet caught up"
     healed = [(each, each.until_ns / 1e9) for each in run.injections if each.until_ns and not each.idle]
@@ -167,9 +170,9 @@ def _may_still_recover(run: RecordedRun) -> str | None:
 
 
 def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injection]) -> Diagnosis:
-    """Diagnose a failure to recover. It follows from a refused disk if that is why a node stays down."""
+    """Diagnose a failure to recover. If a node rejected its disk, the failure is grouped under that finding."""
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
-    if unexpected_exit := _by_itself(run):
+    if unexpected_exit := _spontaneous_exit(run):
         refusing &= {unexpected_exit.node}
         title = f"{unexpected_exit.node} exited by itself, and the cluster did not recover in full"
         sentence = f"At {at(unexpected_exit.at_ns)} {unexpected_exit.description}."
@@ -177,8 +180,8 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
         steps = [decisive(unexpected_exit.at_ns, unexpected_exit.description)]
     else:
         healed_ns = max((each.until_ns or 0 for each in faults), default=0)
-        healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault struck the cluster"
-        sentence = f"{healed}, but {_stuck(run)}."
+        healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
+        sentence = f"{healed}, but {_describe_stuck_state(run)}."
         steps = [ExplanationStep(healed_ns, "the last fault is healed")] if faults else []
         steps.append(decisive(None, title))
     return Diagnosis(
@@ -191,22 +194,20 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
     )
 
 
-def _stuck(run: RecordedRun) -> str:
-    """Say where the cluster was stuck, by the last reports of its nodes if there are any."""
+def _describe_stuck_state(run: RecordedRun) -> str:
+    """Describe where the cluster was stuck, using the last node events if there are any."""
     events = _before_rescue(run)
     if run.stalled_primary:
         return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
     if not run.recovered or run.rescue:
         last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
         if isinstance(last, Waiting):
-            return (
-                f"the last report on an election, at {at(last.at_ns)}, comes from {last.node}: {last.reason}"
-            )
+            return f"the last event about an election, at {at(last.at_ns)}, comes from {last.node}: {last.reason}"
         return (
             f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
         )
     if run.protected is False:
-        return f"{run.final_primary} went on marking its acknowledgements as degraded"
+        return f"{run.final_primary} kept marking its acknowledgements as degraded"
     applied = {each.node: each.offset for each in events if isinstance(each, Applied)}
     if len(set(applied.values())) < 2:
         return "not every node confirmed that it had caught up with the primary"
@@ -214,7 +215,7 @@ def _stuck(run: RecordedRun) -> str:
     return f"{behind} stopped at entry {applied[behind]} while {ahead} reached entry {applied[ahead]}"
 
 
-def _excuse(run: RecordedRun) -> str | None:
+def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     """Return why the cluster need not recover, or None."""
     contract = run.contract
     if not run.recovery_expected:
@@ -231,11 +232,11 @@ def _excuse(run: RecordedRun) -> str | None:
     return None
 
 
-def _by_itself(run: RecordedRun) -> UnexpectedExit | None:
-    """Return a process that certainly exited by itself, on a node whose disk no fault struck."""
-    excused = struck(run.injections, (*RUINS, Effect.DISK_FAILED))
+def _spontaneous_exit(run: RecordedRun) -> UnexpectedExit | None:
+    """Return the first process that certainly exited by itself on a node without a disk fault, or None."""
+    faulty_disks = struck(run.injections, (*RUINS, Effect.DISK_FAILED))
     for unexpected_exit in run.unexpected_exits:
-        if not run.strangers and unexpected_exit.status > 0 and unexpected_exit.node not in excused:
+        if not run.strangers and unexpected_exit.status > 0 and unexpected_exit.node not in faulty_disks:
             return unexpected_exit
     return None
 
@@ -248,10 +249,11 @@ def _before_rescue(run: RecordedRun) -> Sequence[NodeEvent]:
     return [event for event in run.events if event.at_ns < until_ns]
 
 
-def _silent(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
+def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
     """Return whether the nodes failed to report, after the last heal, why they have no primary.
 
-    No report is due if the cluster had a primary, lost all disks, uses manual failover, or had too little time.
+    No event is required if the cluster had a primary, had no disk left, uses manual failover, or had too little
+    time.
     """
     left = set(run.contract.nodes) - set(struck(run.injections, RUINS))
     by_itself = run.rescue is None and run.recovered is not False

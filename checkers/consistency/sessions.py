@@ -7,10 +7,10 @@
 - Prefix: a read that shows a write also shows every write acknowledged before that write was called. This implies
   the previous two, except for values that a client read before they were acknowledged.
 
-Only the primary guarantees the first two. Every node guarantees the others, because all nodes apply one log in
-order. If the primary's reads need not be linearizable in the run, the checker only measures. Only surviving
-writes count. An eager replica may show a write before the primary does, so there a write counts as read only
-once acknowledged.
+Only the primary guarantees the first two. Every node guarantees the last three, because all nodes apply one log in
+order. If the primary's reads need not be linearizable in this run, the checker collects statistics but reports no
+violations. Only surviving writes are considered. If replicas may show pending writes, a client counts as having
+read a write on a replica only if the write had been acknowledged by then.
 """
 
 import enum
@@ -66,7 +66,7 @@ _Shown = Mapping[str, set[int]]
 
 
 class _Violation(Struct, frozen=True):
-    """A read missed a write, although it showed a `later` one or the operation `shown_by` had shown it."""
+    """A read missed a write, although it showed the write `later` or the earlier read `shown_by` had shown it."""
 
     guarantee: SessionGuarantee
     missed: SurvivingWrite
@@ -84,38 +84,38 @@ class Sessions(Checker):
             return result
         facts, surviving = RunFacts(run), SurvivingWrites(run)
         clients, counts = _Clients(run, surviving), Counter[str]()
-        excuse = facts.why_not_linearizable()
+        exemption = facts.why_not_linearizable()
         lags_ns: dict[str, list[int]] = defaultdict(list)
-        breaches = []
+        violations = []
         for read in _reads(run):
             shown = _shown(run, surviving, read)
             role = "primary" if read.f == "get" else "replica"
             counts[f"{role}_reads"] += 1
-            for breach in clients.observe(read, shown):
-                counts[f"{role}_{breach.guarantee.name.lower()}"] += 1
-                if not excuse and (role == "primary" or breach.guarantee not in _PRIMARY_ONLY):
-                    breaches.append((read, breach))
+            for found in clients.observe(read, shown):
+                counts[f"{role}_{found.guarantee.name.lower()}"] += 1
+                if not exemption and (role == "primary" or found.guarantee not in _PRIMARY_ONLY):
+                    violations.append((read, found))
             if role == "replica" and read.node is not None:
                 lags_ns[read.node].append(_lag_ns(surviving, read, shown))
         late, window_ns = _late_acknowledgements(facts.ledger)
         statistics = {
             **dict(sorted(counts.items())),
             **dict(_lag_statistics(lags_ns)),
-            "late_acknowledgements": 0 if excuse else len(late),
+            "late_acknowledgements": 0 if exemption else len(late),
             "epoch_window_s": window_ns / 1e9,
         }
         summary = f"{plural(counts['primary_reads'], 'read')} of the primary"
         summary += f", {counts['replica_reads']} of named nodes"
         if lags_ns:
             summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
-        if not (excuse or late or counts["primary_reads"] or counts["replica_reads"]):
-            excuse = "no client read anything"
-        if excuse:
+        if not (exemption or late or counts["primary_reads"] or counts["replica_reads"]):
+            exemption = "no client read anything"
+        if exemption:
             return result_of(
-                self.name, f"{summary}; not applicable: {excuse}", statistics=statistics, applies=False
+                self.name, f"{summary}; not applicable: {exemption}", statistics=statistics, applies=False
             )
         fencing = (_late_finding(*map(facts.ledger.write, rows)) for rows in late[:EXPLANATIONS])
-        return result_of(self.name, summary, (*_findings(run, breaches), *fencing), statistics=statistics)
+        return result_of(self.name, summary, (*_findings(run, violations), *fencing), statistics=statistics)
 
 
 class _Clients:
@@ -133,10 +133,10 @@ class _Clients:
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
 
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
-        """Return a read's first breach of each guarantee, and remember what the read showed."""
+        """Return a read's first violation of each guarantee, and remember what the read showed."""
         first: dict[SessionGuarantee, _Violation] = {}
-        for breach in (*self._of_session(read, shown), *self._out_of_order(shown)):
-            first.setdefault(breach.guarantee, breach)
+        for found in (*self._of_session(read, shown), *self._out_of_order(shown)):
+            first.setdefault(found.guarantee, found)
         now = (read.return_ns or read.call_ns, read.id)
         may_wait = (self._rules.replicas_show_pending_writes and read.f != "get") or (
             self._rules.peek_shows_pending_writes and read.f == "peek"
@@ -215,9 +215,9 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
     return shown
 
 
-def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
-    """Diagnose reads that went back in time, or reads with a gap. One read often breaks several guarantees."""
-    misses, first = [(read, breach.missed) for read, breach in breaches], breaches[0][1]
+def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
+    """Diagnose reads that violate session guarantees. One read often violates several of them."""
+    misses, first = [(read, found.missed) for read, found in violations], violations[0][1]
     if first.later is not None:
         what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
         return miss_diagnosis(run, misses, clause="no-gaps", what=what, role=role)
@@ -225,30 +225,30 @@ def _diagnosis(run: RecordedRun, breaches: Sequence[tuple[Operation, _Violation]
     return miss_diagnosis(run, misses, clause="own-past", what=what, role="as the primary")
 
 
-def _findings(run: RecordedRun, breaches: Iterable[tuple[Operation, _Violation]]) -> Iterator[Finding]:
+def _findings(run: RecordedRun, violations: Iterable[tuple[Operation, _Violation]]) -> Iterator[Finding]:
     counts = Counter[SessionGuarantee]()
-    ordered = sorted(breaches, key=lambda each: (each[0].return_ns, each[0].id))
+    ordered = sorted(violations, key=lambda each: (each[0].return_ns, each[0].id))
     diagnoses = {
         own: _diagnosis(run, group)
         for own in (True, False)
         if (group := [each for each in ordered if (each[1].guarantee in _PRIMARY_ONLY) is own])
     }
-    for read, breach in ordered:
-        counts[breach.guarantee] += 1
-        if counts[breach.guarantee] <= EXPLANATIONS:
+    for read, found in ordered:
+        counts[found.guarantee] += 1
+        if counts[found.guarantee] <= EXPLANATIONS:
             where = "the primary" if read.f == "get" else read.node
-            title = f"a read of {where} missed {breach.guarantee.value}: {breach.missed}"
+            title = f"a read of {where} missed {found.guarantee.value}: {found.missed}"
             yield violation(
-                title, *_explanation(read, breach), diagnosis=diagnoses[breach.guarantee in _PRIMARY_ONLY]
+                title, *_explanation(read, found), diagnosis=diagnoses[found.guarantee in _PRIMARY_ONLY]
             )
 
 
-def _explanation(read: Operation, breach: _Violation) -> Iterator[str]:
-    missed, later = breach.missed, breach.later
+def _explanation(read: Operation, found: _Violation) -> Iterator[str]:
+    missed, later = found.missed, found.later
     if missed.return_ns < FOREVER:
         yield f"{at(missed.return_ns)}: {missed} was acknowledged to process {missed.process}"
-    if breach.shown_by is not None:
-        yield f"operation {breach.shown_by} had shown {missed}"
+    if found.shown_by is not None:
+        yield f"operation {found.shown_by} had shown {missed}"
     if later is not None:
         yield f"{at(later.call_ns)}: process {later.process} wrote {later}"
     yield f"{at(read.call_ns)}: process {read.process} read (operation {read.id})"
@@ -275,14 +275,15 @@ def _lag_statistics(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, flo
 def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
     """Find lost writes that an old epoch acknowledged after a newer epoch had acknowledged a write. O(n log n).
 
-    A deposed primary may acknowledge only what its successor holds. An answer can be delayed, so a violation is
+    A deposed primary may acknowledge only writes that its successor has. A reply can be delayed, so a violation is
     certain only if the lost write was also called after the newer acknowledgement. Degraded writes are exempt.
-    Returns (lost row, newer row) for each violation, and the longest time by which any lost answer was late.
+    Return (lost row, newer row) for each violation, and the longest time by which a lost write was acknowledged
+    late.
     """
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.epoch >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
     epochs, first = np.unique(np.maximum.accumulate(ledger.epoch[rows]), return_index=True)
-    openers = rows[first]  # the first acknowledgement of each epoch that was then the newest
+    openers = rows[first]  # The first acknowledgement of each epoch that was the newest at the time.
     opened_ns = ledger.return_ns[openers]
     lost = np.flatnonzero(ledger.lost() & (ledger.epoch >= 0) & (ledger.epoch < epochs.max(initial=-1)))
     successor = np.searchsorted(epochs, ledger.epoch[lost], "right")

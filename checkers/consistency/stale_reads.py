@@ -1,20 +1,14 @@
-"""Checks that a read from the primary shows every write that was acknowledged before the read began.
+"""Checks for stale reads, which miss a surviving write that was acknowledged earlier.
 
-A lease lets only one node at a time answer as the primary. A deposed primary that has not noticed, or a new
-primary that has not caught up, returns an old state. Each such read looks valid on its own.
+`Recency` checks that a `get` from the primary shows every write that was acknowledged before the read began. A
+deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
+state. The guarantee depends on leases, so it does not apply with manual failover or after a forced promotion.
+Reads of a named node (`peek`) may always be stale.
 
-The checker compares each `get` with the surviving writes. Reads of a named node (`peek`) may be stale. With manual
-failover there is no lease, so nothing is guaranteed. A forced promotion overrides the lease, so later reads
-are not applicable.
-
-Checks that a bounded read shows every write that was acknowledged longer ago than its bound.
-
-A replica may answer a read with the bound L only if it is at most L behind. The replica learns its lag from the
-primary, which must hold its lease to report it. A replica that has heard nothing for L refuses the read. So the
-guarantee holds through partitions, pauses and failovers.
-
-The checker compares each `get_within` with the surviving writes. If an operator promotes a node, the old primary
-may still hold its lease, so nothing is guaranteed.
+`Staleness` checks that a `get_within` with the bound L shows every write that was acknowledged more than L
+earlier. A replica learns its lag from the primary, which must hold its lease to report it. A replica that has
+had no such report for L refuses the read, so the guarantee also applies during partitions, pauses and failovers.
+It does not apply if an operator promotes a node, because the old primary may still hold its lease.
 """
 
 from collections.abc import Iterator, Sequence
@@ -67,21 +61,23 @@ class Recency(Checker):
                 stale += [(read, write) for write in missed if not _perhaps_restored(facts, read, write)]
         if not answered:
             return not_applicable(self.name, "the primary answered no read")
-        judged = plural(answered, "read")
+        reads_checked = plural(answered, "read")
         if not stale:
-            return result_of(self.name, f"{judged} showed every earlier write that survived")
+            return result_of(self.name, f"{reads_checked} showed every earlier write that survived")
         groups: dict[str, list[tuple[Operation, SurvivingWrite]]] = {}
         for read, write in stale:
             groups.setdefault(_answered_by(read, write), []).append((read, write))
         findings = (finding for kind, misses in groups.items() for finding in _findings(run, kind, misses))
         count = len({read.id for read, _ in stale})
-        return result_of(self.name, f"of {judged}, {count} missed an earlier acknowledged write", findings)
+        return result_of(
+            self.name, f"of {reads_checked}, {count} missed an earlier acknowledged write", findings
+        )
 
 
 def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -> bool:
     """Return whether a failover may have dropped the write, until an operator promoted its primary again.
 
-    With reports, such a write does not count as surviving in the first place.
+    With node events, `SurvivingWrites.missed` already leaves out such a write.
     """
     if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
         return False
@@ -113,7 +109,7 @@ DRIFT = 0.1
 
 
 class Staleness(Checker):
-    """Checks that reads of replicas keep their bound. O(elements of the key) per read."""
+    """Checks that bounded reads of replicas are no staler than their bound. O(elements of the key) per read."""
 
     name = "staleness"
 
@@ -122,18 +118,18 @@ class Staleness(Checker):
         if not answered:
             return not_applicable(self.name, "no bounded read was answered")
         if run.contract.replica_reads is not Reads.BOUNDED or RunFacts(run).operator_promoted:
-            return not_applicable(self.name, "leases don't hold when an operator promotes a node")
+            return not_applicable(self.name, "leases do not apply when an operator promotes a node")
         if result := without_final_state(self.name, run):
             return result
-        surviving, judged = SurvivingWrites(run), plural(len(answered), "bounded read")
+        surviving, reads_checked = SurvivingWrites(run), plural(len(answered), "bounded read")
         stale = [
             (read, write)
             for read in answered
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         ]
         if not stale:
-            return result_of(self.name, f"no staler than allowed: {judged}")
-        summary = f"of {judged}, {len({read.id for read, _ in stale})} exceeded the bound"
+            return result_of(self.name, f"no staler than allowed: {reads_checked}")
+        summary = f"of {reads_checked}, {len({read.id for read, _ in stale})} exceeded the bound"
         role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
         diagnosis = miss_diagnosis(
             run, stale, clause="lag-bound", what="returned older data than the client allowed", role=role

@@ -1,7 +1,8 @@
-"""Checks the transfers of the workload `bank`: no audit shows half of one, and none is lost by half.
+"""Checks that the transfers of the `bank` workload are atomic, both in audits and in the final state.
 
-A transfer changes two balances and appends its id. `durability` judges the loss of the id. Here the final balances
-must be those that the transfers with surviving ids add up to, whatever the faults and the isolation level.
+A transfer changes two balances and appends its id to a list. An audit reads all balances, which must add up to 0.
+The checker `durability` handles lost ids. Whatever the faults and the isolation level, each final balance must
+equal the sum of the transfers whose ids survived.
 """
 
 from collections import Counter
@@ -29,7 +30,7 @@ from harness.api import (
 from harness.text import plural, share_of
 
 _EXAMPLES = 5
-"""A finding lists at most this many cases."""
+"""A finding lists at most this many examples."""
 
 
 class Transfers(Checker):
@@ -58,7 +59,7 @@ class Transfers(Checker):
             summary, findings = f"{summary}, as {model} allows", []
         findings += unanswered_transactions(run)
         balances = _final_balances(run, transactions)
-        wrong = {key: (found, due) for key, (found, due) in balances.items() if found != due}
+        wrong = {key: (found, expected) for key, (found, expected) in balances.items() if found != expected}
         if balances:
             summary += f"; {len(wrong)} of {plural(len(balances), 'final balance')} wrong"
         elif not run.left_down:
@@ -85,17 +86,17 @@ def _total(audit: Operation) -> int | None:
 def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
     if not wrong:
         return
-    first, cases = wrong[0], [_describe_audit(each) for each in wrong]
+    first, examples = wrong[0], [_describe_audit(each) for each in wrong]
     call = ExplanationStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
         title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",
-        sentence=f"At {at(first.return_ns or first.call_ns)} {cases[0]}.",
-        steps=(call, decisive(first.return_ns, cases[0])),
+        sentence=f"At {at(first.return_ns or first.call_ns)} {examples[0]}.",
+        steps=(call, decisive(first.return_ns, examples[0])),
         operations=[each.id for each in wrong],
     )
     title = f"{plural(len(wrong), 'audit')} with a total other than 0"
-    yield violation(title, *_examples(cases), diagnosis=diagnosis)
+    yield violation(title, *_examples(examples), diagnosis=diagnosis)
 
 
 def _describe_audit(audit: Operation) -> str:
@@ -108,38 +109,38 @@ def _describe_audit(audit: Operation) -> str:
 
 def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
     """Return each account's final balance, and the sum of the transfers whose ids the same read shows."""
-    ledger, due = RunFacts(run).ledger, Counter[str]()
-    survivors = set(ledger.id[ledger.present].tolist())
+    ledger, expected = RunFacts(run).ledger, Counter[str]()
+    surviving_ids = set(ledger.id[ledger.present].tolist())
     for transfer in transactions:
         for key, amount in increments(transfer):
-            due[key] += amount if transfer.id in survivors else 0
+            expected[key] += amount if transfer.id in surviving_ids else 0
     shown = {
         key: value for read in ledger.final_reads for key, value in zip(read.args[0], read.value, strict=True)
     }
-    return {key: (shown[key] or 0, due[key]) for key in due if key in shown}
+    return {key: (shown[key] or 0, expected[key]) for key in expected if key in shown}
 
 
 def _wrong_balances(run: RecordedRun, wrong: Mapping[str, tuple[Any, int]]) -> Iterator[Finding]:
     if not wrong:
         return
-    cases = [
-        f"{key} is {found}, although the transfers whose ids survived add up to {due}"
-        for key, (found, due) in wrong.items()
+    examples = [
+        f"{key} is {found}, although the transfers whose ids survived add up to {expected}"
+        for key, (found, expected) in wrong.items()
     ]
     title = f"transfers took effect only in part, or twice: {plural(len(wrong), 'wrong balance')}"
     faults = last_fault(run.injections, run.contract.nodes, run.stopped_ns)
     read = decisive(
-        RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.final_primary}: {cases[0]}"
+        RunFacts(run).read_ns(next(iter(wrong))), f"the final read of {run.final_primary}: {examples[0]}"
     )
     diagnosis = Diagnosis(
         clause="whole-transfers",
         title=title,
-        sentence=f"In the end {cases[0]}.",
+        sentence=f"In the end {examples[0]}.",
         follows=("durability/exactly-once", "convergence"),
     )
-    yield violation(title, *_examples(cases), diagnosis=with_explanation(diagnosis, *faults, read))
+    yield violation(title, *_examples(examples), diagnosis=with_explanation(diagnosis, *faults, read))
 
 
-def _examples(cases: Sequence[str]) -> Sequence[str]:
-    more = len(cases) - _EXAMPLES
-    return (*cases[:_EXAMPLES], f"and {more} more") if more > 0 else cases
+def _examples(examples: Sequence[str]) -> Sequence[str]:
+    more = len(examples) - _EXAMPLES
+    return (*examples[:_EXAMPLES], f"and {more} more") if more > 0 else examples

@@ -1,27 +1,24 @@
-"""What roles, faults, replies and reads show about a lost write of which no node has reported.
+"""Classifies a lost write without node events, using only status samples, faults, replies and reads.
 
-A fault explains a loss only until the write's *horizon*. That is the reply to the next write that survived in
-the same log: by then the surviving history lacked the lost write. The *successor* is the node that replied.
-Without such a write, the final primary is the successor, and there is no horizon.
+A fault can explain a loss only if it happens before the write's *horizon*. The horizon is the time of the reply to
+the next write that survived in the same log, because the lost write was already missing by then. The *successor*
+is the node that sent this reply. If no later write survived, there is no horizon, and the successor is the final
+primary.
 
-Classifies a loss without reports, in a mode that guarantees copies on several nodes.
+`classify_by_holders` handles modes that guarantee copies on several nodes. The node that acknowledged the write
+and the members of the sync set must have had a copy. Any other node may have had one if the write could reach it
+in time. A *holder set* is a minimal set of nodes within these bounds that satisfies the guarantee. A loss is:
 
-The holders of the write are unknown, so the rules work with bounds on them. The node that acknowledged the write
-*certainly* held it, and so did the members of the sync set. A node *may* have held it if the write could reach
-that node in time. A system that keeps its guarantee had one of the *holder sets* between these bounds. A loss is
-
-- **forbidden** if no holder set has an excuse. Without any holder set, the write had too few copies;
-- **permitted** if a holder set has an excuse, and evidence shows that this excuse is what happened;
+- **forbidden** if no holder set has a permitted cause of loss, or if there is no holder set;
+- **permitted** if a holder set has a permitted cause, and evidence shows that this cause occurred;
 - **unproved** otherwise.
 
-A primary that lacks the write shows that it never held the write, unless it has crashed in between. The crash may
-have cost it a copy that it had confirmed, and no contract permits that.
+If a primary lacks the write, it is assumed never to have had it, unless it crashed in between. The crash may have
+destroyed a copy that the node had confirmed, which no contract permits.
 
-Classifies a loss without reports, in a mode that guarantees only the primary's own disk.
-
-Such a mode permits a loss after the loss of that disk, or after a failover to a node that lacked the write. The
-loss is **permitted** only if evidence shows one of these. It is **unproved** if a failover may have escaped the
-samples of the roles, and **forbidden** otherwise.
+`classify_by_roles` handles modes that guarantee only the primary's own disk. A loss is **permitted** if evidence
+shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if the status
+samples may have missed a failover, and **forbidden** otherwise.
 """
 
 from bisect import bisect_left
@@ -53,7 +50,7 @@ from harness.text import plural
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
-    """A write that certainly existed at `existed_ns`, and by the contract had its copies then.
+    """A write that certainly existed at `existed_ns`, when the contract required it to have all its copies.
 
     If it is `degraded`, the contract guaranteed only the primary's own copy.
     """
@@ -69,9 +66,10 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
 
 
 class UnreportedLoss:
-    """The evidence about one lost write. `node` acknowledged the write. Like the `successor`, it may be unknown.
+    """The black-box evidence about one lost write.
 
-    `horizon_ns` replaces the horizon by an earlier time, at which `node` lacked the write.
+    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. Pass
+    `horizon_ns` to replace the horizon by an earlier time at which `node` lacked the write.
     """
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
@@ -97,15 +95,16 @@ class UnreportedLoss:
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
-        """The smallest sets of holders that would have kept the guarantee, each with its primary."""
+        """The smallest sets of nodes whose copies would have satisfied the guarantee, each with its primary."""
         silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.disturbed_ns
         alone = self.degraded or silent or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
-        """Return the nodes whose guaranteed copy a fault may have destroyed by a time, or else by the horizon.
+        """Return the nodes whose guaranteed copy a fault may have destroyed by `until_ns` (default: the horizon).
 
-        The primary has its copy on disk in every mode. Damage has no horizon: it can make holes in a log.
+        The primary has its copy on disk in every mode. Disk damage also counts after the horizon, because it can
+        remove entries from the middle of a log.
         """
         in_memory = self.contract.copies.replica_storage is Medium.MEMORY
         return frozenset(
@@ -117,7 +116,7 @@ class UnreportedLoss:
         )
 
     def intact_holders(self, until_ns: int | None = None) -> list[Nodes]:
-        """Return for each holder set the nodes whose copy was not destroyed at a time, or else at the horizon."""
+        """Return, for each holder set, the nodes whose copy was intact at `until_ns` (default: the horizon)."""
         gone = {primary: self.destroyed(primary, until_ns) for primary in self._primaries}
         return [holders - gone[primary] for primary, holders in self.holder_sets]
 
@@ -127,9 +126,10 @@ class UnreportedLoss:
         return shown_ns is not None and node not in crashed(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "UnreportedLoss | None":
-        """Return the loss as if the recovered primary had taken the write when it showed it before the final cut.
+        """Return the loss as if the write dated from the last read that showed it before the final power cut.
 
-        None if it did not show it, or if its disk was damaged: only a restart may bring that to light.
+        Return None if the last primary did not show the write, or if its disk was damaged, because damage may
+        become visible only at a restart.
         """
         node = self.run.last_primary
         damaged = any(each.damage and each.node == node for each in self.facts.destructions)
@@ -142,9 +142,9 @@ class UnreportedLoss:
         return UnreportedLoss(self.facts, trace)
 
     def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
-        """Return when a node first showed, as the primary, that it lacked the write. None if it never did.
+        """Return when a node, as the primary, first showed that it lacked the write, or None if it never did.
 
-        Reads count from `promoted_ns` on. A replica may hold a write that it has not applied, and does not show.
+        Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
         since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
         reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
@@ -170,7 +170,7 @@ class UnreportedLoss:
 
     @cached_property
     def promotions(self) -> list[Promotion]:
-        """The promotions that may have dropped the write. A comparison of logs covers only earlier writes."""
+        """The promotions that may have dropped the write. A comparison of logs protects only earlier writes."""
         begun = [each for each in self.terms.promotions if each.from_ns <= self.horizon_ns]
         earlier = {each.node: each for each in begun if each.until_ns < self.call_ns}
         later = (each for each in begun if each.until_ns >= self.call_ns)
@@ -195,10 +195,10 @@ class UnreportedLoss:
         return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
 
     def _two_primaries(self, following: LedgerRow) -> bool:
-        """Return whether the following write may have survived through a second primary that won only later.
+        """Return whether the `following` write may have survived on a second primary that prevailed only later.
 
-        The successor may be that primary. Or the client may have sent the following write to both. A deposed
-        primary keeps such a write until it hears of its successor, and an operator may promote it before that.
+        The second primary may be the successor, or the client may have sent the write to both primaries. A deposed
+        primary keeps the write until it learns of the new primary, and an operator may promote it before that.
         """
         led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
         later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
@@ -223,36 +223,40 @@ def _last_write_before_cut_ns(run: RecordedRun) -> int:
 
 
 PROMOTIONS = 8
-"""At most this many promotions are examined for one write. That bounds the cost if a long run loses everything."""
+"""The maximum number of promotions examined for one write. It limits the cost if a long run loses every write."""
 
 
 def classify_by_holders(loss: UnreportedLoss) -> Classification:
-    """Classify the loss of a write."""
+    """Classify a lost write in a mode that guarantees copies on several nodes."""
     guarantee = f"the contract guarantees copies {loss.contract.guarantee}"
     if not loss.holder_sets:
         return forbidden(
             ViolationKind.COPY_REMAINED, f"{guarantee}, but the write could not reach enough nodes"
         )
-    inconclusive_finding = None
-    for excuse in _excuses(loss):
-        if excuse.status is LossStatus.PERMITTED:
-            return excuse
-        inconclusive_finding = inconclusive_finding or excuse
-    if inconclusive_finding:
-        return inconclusive_finding
+    unproved_cause = None
+    for cause in _permitted_causes(loss):
+        if cause.status is LossStatus.PERMITTED:
+            return cause
+        unproved_cause = unproved_cause or cause
+    if unproved_cause:
+        return unproved_cause
     if loss.degraded:
         guarantee = "a degraded acknowledgement guarantees the primary's own disk"
     gone = loss.destroyed(loss.node)
-    destruction = f"{_destruction(gone)}, but of no other node" if gone else "no fault destroyed a copy"
+    destruction = (
+        f"{_describe_destruction(gone)}, but of no other node" if gone else "no fault destroyed a copy"
+    )
     return forbidden(ViolationKind.COPY_REMAINED, f"{guarantee}; {destruction}")
 
 
-def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
-    """Yield the excuses that some holder set has. Each stays unproved unless evidence shows it."""
+def _permitted_causes(loss: UnreportedLoss) -> Iterator[Classification]:
+    """Yield the possible permitted causes of the loss. Each is unproved unless there is evidence for it."""
     intact = loss.intact_holders()
     if not all(intact):
-        yield _destroyed(loss)
-    yield from filter(None, (_promoted(loss, promotion) for promotion in loss.promotions[:PROMOTIONS]))
+        yield _classify_destruction(loss)
+    yield from filter(
+        None, (_classify_promotion(loss, promotion) for promotion in loss.promotions[:PROMOTIONS])
+    )
     if more := len(loss.promotions[PROMOTIONS:]):
         yield unproved(f"{plural(more, 'further promotion')} came before any later write survived")
     gave_up = not loss.run.reports or any(each.gave_up_on for each in loss.facts.lineage.elections.values())
@@ -262,27 +266,33 @@ def _excuses(loss: UnreportedLoss) -> Iterator[Classification]:
         and loss.deposed
         and min(map(len, intact)) == 1
     ):
-        reason = "one holder was left, and an election may give up on that node"
-        shown = _left(loss) == {loss.node} and loss.successor != loss.node
+        reason = "only one node still had the write, and an election may proceed without that node"
+        shown = _possible_holders(loss) == {loss.node} and loss.successor != loss.node
         yield permitted(Permit.GAVE_UP_ON_PRIMARY, reason) if shown else unproved(reason)
 
 
-def _destroyed(loss: UnreportedLoss) -> Classification:
+def _classify_destruction(loss: UnreportedLoss) -> Classification:
     """Classify a write of which faults have destroyed every copy in some holder set."""
     gone = loss.destroyed(loss.node)
     if loss.degraded and loss.node in gone:
-        return permitted(Permit.HOLDERS_DISKS_LOST, f"the write was degraded, and {_destruction(gone)}")
+        return permitted(
+            Permit.HOLDERS_DISKS_LOST, f"the write was degraded, and {_describe_destruction(gone)}"
+        )
     if loss.shrunk and loss.node in gone:
-        return permitted(Permit.HOLDERS_DISKS_LOST, f"members had left the quorum, and {_destruction(gone)}")
-    if left := _left(loss):
-        return unproved(f"{_destruction(gone)}, but {names(left - gone or left)} may have kept a copy")
+        return permitted(
+            Permit.HOLDERS_DISKS_LOST, f"members had left the quorum, and {_describe_destruction(gone)}"
+        )
+    if left := _possible_holders(loss):
+        return unproved(
+            f"{_describe_destruction(gone)}, but {names(left - gone or left)} may have kept a copy"
+        )
     disks = {each.node for each in loss.facts.destructions if each.disk and each.until_ns >= loss.call_ns}
     unflushed = loss.contract.copies.replica_storage is Medium.MEMORY and not gone <= disks
     permit = Permit.UNFLUSHED_COPIES_LOST if unflushed else Permit.HOLDERS_DISKS_LOST
-    return permitted(permit, f"{_destruction(gone)}, and no other node held the write")
+    return permitted(permit, f"{_describe_destruction(gone)}, and no other node held the write")
 
 
-def _left(loss: UnreportedLoss) -> Nodes:
+def _possible_holders(loss: UnreportedLoss) -> Nodes:
     """Return the nodes that may have held the write at its horizon."""
     never = frozenset(
         node
@@ -292,8 +302,8 @@ def _left(loss: UnreportedLoss) -> Nodes:
     return loss.reach.left(loss.node, loss.call_ns, loss.horizon_ns, without=never)
 
 
-def _promoted(loss: UnreportedLoss, promotion: Promotion) -> Classification | None:
-    """Return what a promotion excuses, or None if the operator must have found the write in every holder set."""
+def _classify_promotion(loss: UnreportedLoss, promotion: Promotion) -> Classification | None:
+    """Classify the loss as caused by a promotion. Return None if the operator must have found a copy."""
     asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
     if all(asked & holders for holders in intact):
         forgotten = (
@@ -313,16 +323,16 @@ def _promoted(loss: UnreportedLoss, promotion: Promotion) -> Classification | No
     return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which did not hold the write")
 
 
-def _destruction(gone: Nodes) -> str:
+def _describe_destruction(gone: Nodes) -> str:
     return f"faults destroyed or damaged the data of {names(gone)}"
 
 
 def classify_by_roles(loss: UnreportedLoss) -> Classification:
-    """Classify the loss of a write."""
+    """Classify a lost write in a mode that guarantees only the primary's own disk."""
     sampled = loss.terms.at(None, loss.existed_ns)
     primary = loss.node or (sampled.node if sampled else None)
-    spared = _spared(loss, primary)
-    if primary in loss.destroyed(primary) and not spared:
+    intact_replicas = _intact_replicas(loss, primary)
+    if primary in loss.destroyed(primary) and not intact_replicas:
         reason = f"a fault destroyed or damaged the disk of {primary}, which acknowledged the write"
         return permitted(Permit.PRIMARY_DISK_LOST, reason)
     promotions = [each for each in loss.promotions if loss.node not in (each.node, *each.compared)]
@@ -336,16 +346,19 @@ def classify_by_roles(loss: UnreportedLoss) -> Classification:
             return permitted(
                 Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{each}, and the write did not survive that"
             )
-    if not promotions and (rival := _rival(loss)):
+    if not promotions and (rival := _rival_term(loss)):
         reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
         return forbidden(ViolationKind.STALE_PRIMARY, reason)
     if takeover := _takeover(loss, primary):
         return permitted(Permit.FAILOVER_SUFFIX, takeover)
-    if inconclusive_finding := next(map(str, promotions), None) or _unseen_takeover(loss):
-        return unproved(inconclusive_finding)
-    if spared:
-        reason = f"{primary} lost its disk and went on without the write, although {names(spared)} held it"
-        return forbidden(ViolationKind.HOLDER_UNHEARD, reason, spared)
+    if unproved_cause := next(map(str, promotions), None) or _unseen_takeover(loss):
+        return unproved(unproved_cause)
+    if intact_replicas:
+        reason = (
+            f"{primary} lost its disk and continued without the write, "
+            f"although {names(intact_replicas)} held it"
+        )
+        return forbidden(ViolationKind.HOLDER_UNHEARD, reason, intact_replicas)
     if loss.successor is not None and loss.node not in (None, loss.successor) and not loss.run.reports:
         return forbidden(
             ViolationKind.WINNER_HELD, f"{loss.successor} took over, and must have held the write then"
@@ -354,15 +367,15 @@ def classify_by_roles(loss: UnreportedLoss) -> Classification:
     return forbidden(ViolationKind.NO_FAILOVER, reason)
 
 
-def _spared(loss: UnreportedLoss, primary: str | None) -> list[str]:
-    """Return the replicas that had shown the write, if a primary lost only its own disk and went on."""
+def _intact_replicas(loss: UnreportedLoss, primary: str | None) -> list[str]:
+    """Return the replicas known to have the write, if only the primary lost its disk and it stayed primary."""
     damaged = any(each.damage for each in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
         return []
     return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
 
 
-def _rival(loss: UnreportedLoss) -> Term | None:
+def _rival_term(loss: UnreportedLoss) -> Term | None:
     """Return the successor's term if it began before the call, in a system that fences its former primary."""
     if not loss.contract.fenced or loss.node is None or loss.successor in (None, loss.node):
         return None
@@ -376,14 +389,16 @@ def _rival(loss: UnreportedLoss) -> Term | None:
 
 
 def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
-    """Return the evidence that another node took over, and may have lacked the write."""
+    """Describe the evidence that a node took over that may have lacked the write, or return None."""
     run = loss.run
     for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
         if each.has_effect(Effect.FAILED_OVER) and each.injection_proven:
             return f"another server took over behind {names(each.targets)}"
     since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
     if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
-        since_ns = min(since_ns, own.first_ns + 1)  # nothing tells a former primary that it has a rival
+        since_ns = min(
+            since_ns, own.first_ns + 1
+        )  # Without fencing, a primary may not know that it was replaced.
     until_ns = loss.horizon_ns + 2 * SAMPLE_NS
     terms = [
         term
@@ -391,16 +406,20 @@ def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
         if since_ns <= term.first_ns <= until_ns and term.last_ns >= loss.call_ns - SAMPLE_NS
     ]
     for term in terms if loss.deposed else ():
-        if (term.node != primary or run.reports) and not _held(loss, term.node, term.first_ns):
+        if (term.node != primary or run.reports) and not _must_have_had_write(loss, term.node, term.first_ns):
             return f"{term.node} took over" + (f" in epoch {term.epoch}" if term.epoch else "")
     if run.reports or primary is None or loss.successor is None or loss.successor == primary:
         return None
     first_ns = min((term.first_ns for term in terms if term.node == loss.successor), default=loss.horizon_ns)
-    return None if _held(loss, loss.successor, first_ns) else f"{loss.successor} took over from {primary}"
+    return (
+        None
+        if _must_have_had_write(loss, loss.successor, first_ns)
+        else f"{loss.successor} took over from {primary}"
+    )
 
 
-def _held(loss: UnreportedLoss, node: str, at_ns: int) -> bool:
-    """Return whether a node that took over by a time had shown the write, or had beaten the primary's log."""
+def _must_have_had_write(loss: UnreportedLoss, node: str, at_ns: int) -> bool:
+    """Return whether a new primary must have had the write: a read showed it, or its log was the most advanced."""
     return loss.seen_on(node, at_ns) or any(
         each.node == node and loss.node in each.compared and each.from_ns <= at_ns + SAMPLE_NS
         for each in loss.promotions

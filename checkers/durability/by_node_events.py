@@ -1,21 +1,19 @@
-"""Classifies the loss of an acknowledged write from the nodes' reports.
+"""Uses node events to classify the loss of an acknowledged write as permitted, forbidden or unproved.
 
-The first of these questions that has an answer decides:
+The rules are applied in this order, and the first one that matches decides:
 
-1. Did a node reuse an epoch number? Then the order of events is unknown from that epoch on.
-2. Did a later entry of the same epoch survive? Then the log has a hole, which no contract permits.
-3. Which election dropped the write from the surviving history? If none did, only lost disks are an excuse.
-4. Did the winner or a voter hold the write on the guaranteed medium? Then the election chose the wrong log. An
-   operator may promote a node that lacks the write, but the promoted node must keep what it holds. An operator
-   who takes the most advanced node compares all reachable logs, so none of these may have held the write.
-5. Was the write acknowledged with too few copies? Then no later event is an excuse.
-6. Which clause of the contract covers the fate of the copies? See `checkers.durability.by_node_events`.
+1. If a node reused an epoch number, the order of events is unknown from that epoch on, and the loss is unproved.
+2. If a later entry of the same epoch survived, the log has a hole, which no contract permits.
+3. If no election dropped the write from the surviving history, the loss is permitted only if disks were destroyed.
+4. If the winner of that election or a voter had the write on the guaranteed medium, the election chose the wrong
+   log. An operator may promote a node that lacks the write, but the promoted node must keep what it has. If the
+   operator promotes the most advanced node, every node whose log was compared counts as a voter.
+5. If the write was acknowledged with too few copies, the loss is forbidden whatever happened later.
+6. Otherwise, `apply_clauses` looks for a clause of the contract that covers what happened to the copies.
 
-A node still owes a copy that it truncated, unless an earlier election was permitted to drop the write. A degraded
-acknowledgement guarantees only the copies that existed then. It gains full protection once an entry at the same
-or a later offset of the same history is acknowledged with all copies.
-
-Applies the clauses of a contract to a write that an election dropped.
+A truncated copy counts as one that the node should still have, unless an earlier election was permitted to drop
+the write. A degraded acknowledgement guarantees only the copies that existed at the time. The write gets the full
+guarantee once an entry at the same or a later offset of the same history is acknowledged with all copies.
 """
 
 from collections.abc import Collection, Sequence
@@ -60,24 +58,28 @@ class ReportClassifier:
 
     def classify(self, write: LedgerRow, copies: Sequence[Copy]) -> Classification:
         """Classify the loss of an acknowledged write."""
-        assert write.epoch is not None and write.offset is not None, "only traced writes are judged here"
-        classification = self._loss(write, tuple(copies), write.epoch, write.offset)
-        if classification.permit in _ABOUT_COPIES and (primary := self._unaccounted(write, copies)):
+        assert write.epoch is not None and write.offset is not None, "the write's log entry must be known"
+        classification = self._classify_loss(write, tuple(copies), write.epoch, write.offset)
+        if classification.permit in _ABOUT_COPIES and (
+            primary := self._primary_without_evidence(write, copies)
+        ):
             classification = unproved(
-                f"{primary} reported no copy of the write, and no fault struck its disk"
+                f"{primary} reported no copy of the write, and no fault affected its disk"
             )
         return replace(
             classification, copies=tuple(copies), injections=self._injections(write, copies, classification)
         )
 
-    def _unaccounted(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
-        """Return the write's primary if nothing says what became of its own copy."""
+    def _primary_without_evidence(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
+        """Return the write's primary if there is no evidence of what happened to its copy."""
         facts, primary = self._facts, self._facts.primary_of(write)
         known = {copy.node for copy in copies}
         known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
         return None if primary in known or facts.lied_to(since_ns=write.call_ns) else primary
 
-    def _loss(self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int) -> Classification:
+    def _classify_loss(
+        self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int
+    ) -> Classification:
         lineage, final_primary_epoch = self._facts.lineage, self._facts.final_primary_epoch
         if max(epoch, final_primary_epoch or 0) >= lineage.reliable_below:
             forgetful = names({after.node for _, after in lineage.forgotten})
@@ -94,20 +96,20 @@ class ReportClassifier:
             return unproved("an election before the surviving primary's was not reported")
         if contained:
             must = f"no election dropped the write: the log of epoch {final_primary_epoch} must contain it"
-            return self._not_dropped(write, copies, forbidden(ViolationKind.NOT_IN_STATE, must))
+            return self._classify_not_dropped(write, copies, forbidden(ViolationKind.NOT_IN_STATE, must))
         election = lineage.dropped_by(final_primary_epoch, epoch, offset)
         if election is None:
             older = (
                 f"epoch {epoch} acknowledged the write, but the older epoch {final_primary_epoch} survived"
             )
-            return self._not_dropped(write, copies, forbidden(ViolationKind.OLDER_EPOCH, older))
-        return self._dropped(write, copies, election)
+            return self._classify_not_dropped(write, copies, forbidden(ViolationKind.OLDER_EPOCH, older))
+        return self._classify_dropped(write, copies, election)
 
-    def _not_dropped(
+    def _classify_not_dropped(
         self, write: LedgerRow, copies: tuple[Copy, ...], objection: Classification
     ) -> Classification:
-        """Classify a write that no election dropped. Only lost disks overrule the `objection`."""
-        counted = self._counted(copies)
+        """Classify a write that no election dropped. Return `objection` unless disk faults explain the loss."""
+        counted = self._on_guaranteed_medium(copies)
         if counted and not self._short[write.row] and all(copy.loss in DISK_GONE for copy in counted):
             return disks_lost(self._facts.contract, counted)
         lied_to = self._facts.lied_to(since_ns=write.call_ns)
@@ -115,18 +117,20 @@ class ReportClassifier:
             return disks_lied(self._facts.contract, lied_to)
         return objection
 
-    def _dropped(self, write: LedgerRow, copies: tuple[Copy, ...], election: Elected) -> Classification:
+    def _classify_dropped(
+        self, write: LedgerRow, copies: tuple[Copy, ...], election: Elected
+    ) -> Classification:
         """Classify a write that `election` dropped. Earlier elections count if they caused truncations."""
-        owed, gone, precedent = [], [], None
-        for copy in self._counted(copies):
+        expected, gone, precedent = [], [], None
+        for copy in self._on_guaranteed_medium(copies):
             if not copy.lost_by(election.at_ns + self._facts.tolerance_ns):
-                owed.append(copy)
+                expected.append(copy)
             elif copy.loss is not CopyLoss.TRUNCATED:
                 gone.append(copy)
-            elif (earlier := self._reason_to_cut(write, copy, election)) is None:
-                owed.append(copy)
+            elif (earlier := self._reason_to_truncate(write, copy, election)) is None:
+                expected.append(copy)
             else:
-                precedent = self._dropped(write, copies, earlier)
+                precedent = self._classify_dropped(write, copies, earlier)
                 if precedent.status is not LossStatus.PERMITTED:
                     return precedent
         dropped = DroppedWrite(
@@ -134,7 +138,7 @@ class ReportClassifier:
             write=write,
             primary=self._facts.primary_of(write),
             election=election,
-            owed=tuple(owed),
+            expected=tuple(expected),
             gone=tuple(gone),
             guaranteed_ns=self._guaranteed_ns(write),
             short=bool(self._short[write.row]),
@@ -155,14 +159,15 @@ class ReportClassifier:
             self._facts.asked(promotion) if promotion and write.end_ns <= promotion.from_ns else frozenset()
         )
 
-    def _counted(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
+    def _on_guaranteed_medium(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
         medium = self._facts.contract.copies.replica_storage
         return tuple(copy for copy in copies if copy.since_ns(medium) is not None)
 
-    def _reason_to_cut(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
+    def _reason_to_truncate(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
         """Return the election before `before` that justifies the truncation of a copy.
 
-        The node followed the latest primary that lacked the write. An ancestor of that one may have dropped it.
+        The node followed the latest primary that lacked the write. An earlier primary in the same history may be
+        the one that dropped the write.
         """
         assert write.epoch is not None and write.offset is not None and copy.lost_ns is not None
         until_ns = copy.lost_ns + self._facts.tolerance_ns
@@ -176,12 +181,14 @@ class ReportClassifier:
         return first if first in earlier else followed
 
     def _guaranteed_ns(self, write: LedgerRow) -> int:
-        """Return until when a new copy counts as guaranteed: forever, or until a degraded write's return."""
-        if not (write.degraded and self._facts.contract.copies.degrades) or self._covered(write):
+        """Return the time until which a new copy counts as guaranteed. Only degraded writes have such a limit."""
+        if not (write.degraded and self._facts.contract.copies.degrades) or self._gained_full_guarantee(
+            write
+        ):
             return FOREVER
         return write.end_ns + self._facts.tolerance_ns
 
-    def _covered(self, write: LedgerRow) -> bool:
+    def _gained_full_guarantee(self, write: LedgerRow) -> bool:
         assert write.epoch is not None and write.offset is not None
         return any(
             last >= write.offset
@@ -194,7 +201,7 @@ class ReportClassifier:
     def _injections(
         self, write: LedgerRow, copies: Sequence[Copy], classification: Classification
     ) -> tuple[int, ...]:
-        """Return the faults that destroyed copies or deposed the primary. The clause's own cause comes first."""
+        """Return the injections that destroyed copies or deposed the primary, with the main cause first."""
         until_ns = FOREVER if classification.election is None else classification.election.at_ns
         lost = {copy.injection for copy in copies if copy.lost_by(until_ns)}
         destroyed = [injection for injection in self._facts.run.injections if injection.id in lost]
@@ -210,7 +217,7 @@ class ReportClassifier:
 DISK_GONE = (CopyLoss.WIPED, CopyLoss.DAMAGED)
 
 _DISKS = (Permit.HOLDERS_DISKS_LOST, Permit.PRIMARY_DISK_LOST)
-"""The clauses about lost disks; every contract has one of them."""
+"""The clauses that permit a loss after disks are destroyed. Every contract has one of them."""
 
 
 class DroppedWrite(Struct, frozen=True, kw_only=True):
@@ -221,24 +228,25 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     primary: str | None
     """The node that acknowledged the write."""
     election: Elected
-    owed: tuple[Copy, ...]
-    """The copies on the guaranteed medium that no fault had destroyed. `gone` holds the others."""
+    expected: tuple[Copy, ...]
+    """The copies on the guaranteed medium that no fault had destroyed, and that should therefore still exist."""
     gone: tuple[Copy, ...]
+    """The copies on the guaranteed medium that a fault had destroyed."""
     guaranteed_ns: int
     """Copies made after this time were not guaranteed."""
     short: bool
-    """The write was acknowledged with too few copies."""
+    """Whether the write was acknowledged with too few copies."""
     precedent: Classification | None
     """The classification at an earlier election, if that election made nodes truncate the write."""
     lied_to: frozenset[str]
-    """The nodes whose disks lied about the flush and then lost power."""
+    """The nodes whose disks faked the flush and then lost power."""
     compared: frozenset[str]
-    """The nodes whose logs an operator compared, to promote the most advanced."""
+    """The nodes whose logs an operator compared in order to promote the most advanced node."""
     tolerance_ns: int
 
     @property
     def heard(self) -> frozenset[str]:
-        """The nodes whose logs counted. Without a comparison, an operator hears only the promoted node."""
+        """The nodes whose logs the election considered. In a plain promotion, this is only the promoted node."""
         by_hand = self.election.cause is Cause.OPERATOR
         return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
 
@@ -253,11 +261,11 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
 
 
 def apply_clauses(dropped: DroppedWrite) -> Classification:
-    """Return the first objection to the loss, or else the clause that excuses it."""
+    """Classify the loss as forbidden if a rule was violated, and otherwise by the clause that permits it."""
     if objection := _wrong_log(dropped):
         return objection
     if dropped.short:
-        reason = "the write was acknowledged with fewer copies than guaranteed, so nothing excuses it"
+        reason = "the write was acknowledged with fewer copies than guaranteed, so no clause permits its loss"
         return forbidden(ViolationKind.TOO_FEW_COPIES, reason)
     if dropped.election.cause is Cause.OPERATOR and not dropped.compared:
         reason = f"an operator promoted {dropped.election.node}, which did not hold the write"
@@ -268,23 +276,23 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
 
 
 def _wrong_log(dropped: DroppedWrite) -> Classification | None:
-    """Return an objection if the winner or a voter held the write."""
+    """Classify the loss as forbidden if the winner or a voter had the write. Otherwise return None."""
     election = dropped.election
     before_ns = election.at_ns - dropped.tolerance_ns
     holders = {
         copy.node: copy
-        for copy in dropped.owed
+        for copy in dropped.expected
         if copy.node in dropped.heard and dropped.since_ns(copy) < before_ns
     }
     if not holders:
         return None
-    cut = [
+    truncated = [
         node
         for node, copy in holders.items()
         if copy.loss is CopyLoss.TRUNCATED and copy.lost_by(election.at_ns)
     ]
-    verb = "should have had" if cut else "had"
-    mistake = f"; {names(cut)} truncated the write, and no election justified that" if cut else ""
+    verb = "should have had" if truncated else "had"
+    mistake = f"; {names(truncated)} truncated the write, and no election justified that" if truncated else ""
     if election.node in holders:
         reason = f"{election.node} {verb} the write when it became primary of epoch {election.epoch}"
         return forbidden(ViolationKind.WINNER_HELD, reason + mistake)
@@ -308,16 +316,20 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
         return dropped.precedent
     own = [copy for copy in dropped.gone if copy.node == dropped.primary and copy.loss in DISK_GONE]
     if own and Permit.PRIMARY_DISK_LOST in dropped.contract.permits:
-        reason = f"a fault destroyed or damaged the disk of {dropped.primary}, and {_unheard(dropped)}"
+        reason = (
+            f"a fault destroyed or damaged the disk of {dropped.primary}, and {_describe_voters(dropped)}"
+        )
         return permitted(Permit.PRIMARY_DISK_LOST, reason)
     if dropped.primary in dropped.lied_to:
         return disks_lied(dropped.contract, {dropped.primary})
     if election.node == dropped.primary:
         return unproved(f"{election.node} was re-elected without the write, and never reported a copy")
-    return permitted(Permit.FAILOVER_SUFFIX, f"after a failover to {election.node}: {_unheard(dropped)}")
+    return permitted(
+        Permit.FAILOVER_SUFFIX, f"after a failover to {election.node}: {_describe_voters(dropped)}"
+    )
 
 
-def _unheard(dropped: DroppedWrite) -> str:
+def _describe_voters(dropped: DroppedWrite) -> str:
     heard = dropped.compared or dropped.election.heard
     return f"the election for epoch {dropped.election.epoch} heard {names(heard)}, and none held the write"
 
@@ -325,23 +337,23 @@ def _unheard(dropped: DroppedWrite) -> str:
 def _without_holders(dropped: DroppedWrite) -> Classification:
     """Apply the clauses of the modes that guarantee copies on several nodes.
 
-    Every copy that no fault destroyed is owed, whether or not the election heard its node. There are two
-    exceptions. The contract may let an election give up on the former primary. And an election can't know better
-    if a voter's disk lied.
+    Every copy that no fault destroyed must survive, whether or not its node took part in the election. There are
+    two exceptions: the contract may let an election proceed without the former primary, and an election cannot
+    find a write that a voter's disk only pretended to flush.
     """
-    owed, gone = dropped.guaranteed(dropped.owed), dropped.guaranteed(dropped.gone)
+    expected, gone = dropped.guaranteed(dropped.expected), dropped.guaranteed(dropped.gone)
     if misled := dropped.lied_to & dropped.heard:
         return disks_lied(dropped.contract, misled)
-    missed = {copy.node for copy in owed}
+    missed = {copy.node for copy in expected}
     if missed == {dropped.election.gave_up_on} and Permit.GAVE_UP_ON_PRIMARY in dropped.contract.permits:
-        reason = f"{dropped.election.gave_up_on} still held the write, and the election gave up on that node"
+        reason = f"{dropped.election.gave_up_on} still held the write, and the election proceeded without it"
         return permitted(Permit.GAVE_UP_ON_PRIMARY, reason)
     if missed and dropped.compared and missed.isdisjoint(dropped.compared):
         reason = f"{names(missed)} still held the write, and could not be reached when an operator promoted"
         return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{reason} {dropped.election.node}")
     if missed:
         late = dropped.write.call_ns > dropped.election.at_ns + dropped.tolerance_ns
-        unfenced = late and missed & dropped.heard  # a voter took the write after its vote
+        unfenced = late and missed & dropped.heard  # A voter accepted the write after it had voted.
         return forbidden(
             ViolationKind.STALE_PRIMARY if unfenced else ViolationKind.HOLDER_UNHEARD,
             f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
@@ -363,14 +375,14 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
 
 
 def disks_lied(contract: Contract, nodes: Collection[str]) -> Classification:
-    """Classify a write that lying disks lost. Such disks count as lost disks."""
+    """Classify a write that was lost because disks faked their flushes. Such disks count as destroyed."""
     reason = f"the disks of {names(nodes)} lied about flushes, and may have lost the write in a power cut"
     permit = next(permit for permit in _DISKS if permit in contract.permits)
     return permitted(permit, reason)
 
 
 def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
-    """Classify a write whose copies were all on lost disks."""
+    """Classify a write whose copies were all on destroyed or damaged disks."""
     for permit in _DISKS:
         if permit in contract.permits:
             holders = names({copy.node for copy in gone})
@@ -378,5 +390,6 @@ def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
                 permit, f"faults destroyed or damaged the disks of {holders}, and no other node held it"
             )
     return forbidden(
-        ViolationKind.DISKS_LOST, "all copies were on lost disks, which the contract does not excuse"
+        ViolationKind.DISKS_LOST,
+        "all copies were on destroyed disks, but the contract does not permit this loss",
     )

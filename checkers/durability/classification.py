@@ -1,4 +1,4 @@
-"""The classification of one lost write: permitted, forbidden or unproved, with the reason."""
+"""Defines the classification of a lost write: permitted, forbidden or unproved, with the reason."""
 
 import enum
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ from harness.api import Elected, Permit
 
 
 class LossStatus(enum.StrEnum):
-    """The status of a loss under the contract, worst first."""
+    """The status of a loss under the contract. The most severe status is listed first."""
 
     FORBIDDEN = "forbidden"
     UNPROVED = "unproved"
@@ -35,30 +35,30 @@ class ViolationKind(enum.StrEnum):
 
 
 class Classification(Struct, frozen=True, kw_only=True):
-    """The status of one lost write, with the reason and the evidence.
-
-    `permit` is the clause that excuses the loss. `election` dropped the write from the surviving history. `copies`
-    are all reported copies. `injections` are the ids of the faults that explain the loss, main cause first.
-    """
+    """The status of one lost write, with the reason and the evidence."""
 
     status: LossStatus
     reason: str
     how: str = ""
-    """The breach or the permit, as a part of a cause's key."""
+    """The `ViolationKind` or the `Permit` as text. It becomes part of the key by which findings are grouped."""
     holders: tuple[str, ...] = ()
     """The nodes whose copies the election should have kept."""
     permit: Permit | None = None
+    """The clause of the contract that permits the loss."""
     election: Elected | None = None
+    """The election that dropped the write from the surviving history."""
     copies: tuple[Copy, ...] = ()
+    """All copies that nodes reported."""
     injections: tuple[int, ...] = ()
+    """The ids of the injections that explain the loss, with the main cause first."""
 
     def overruled(self, status: LossStatus, reason: str) -> "Classification":
-        """Return the same evidence with another status, which no clause permits."""
+        """Return a copy with the same evidence, a new status and reason, and no `permit`."""
         return replace(self, status=status, permit=None, reason=reason)
 
 
 def permitted(permit: Permit, reason: str) -> Classification:
-    """Classify a loss as excused by a clause."""
+    """Classify a loss as permitted by a clause of the contract."""
     return Classification(
         status=LossStatus.PERMITTED, reason=reason, how=permit.replace("_", "-"), permit=permit
     )
@@ -72,5 +72,5 @@ def forbidden(how: ViolationKind, reason: str, holders: Iterable[str] = ()) -> C
 
 
 def unproved(reason: str) -> Classification:
-    """Classify a loss that the evidence does not decide."""
+    """Classify a loss for which the evidence is inconclusive."""
     return Classification(status=LossStatus.UNPROVED, reason=reason, how="copies-unknown")

@@ -1,13 +1,11 @@
-"""Classifies lost writes: from the nodes' reports where possible, and from what shows outside otherwise.
+"""Classifies each lost write, using node events where possible and black-box evidence otherwise.
 
-`docs/explanation/verdicts.md` compares the two ways, on simulated runs.
+`docs/explanation/verdicts.md` compares the results of the two methods on simulated runs.
 
-Corrects the classification of a write that a switchover dropped.
-
-To the other rules a switchover looks like a failover, which `async` excuses and the other modes do not. But a
-living primary can always wait for its successor. So only the contract's word on switchovers counts, in every mode.
-
-An accusation needs a switchover that went as ordered, while nothing else could have replaced the primary.
+Both methods treat a switchover like a failover, after which `async` permits a loss and the other modes do not.
+However, a running primary can always wait for its successor to catch up. In every mode, `reclassify` therefore
+applies the contract's rule for switchovers instead. It reports a violation only if the switchover completed as
+requested and nothing else could have replaced the primary.
 """
 
 from collections import defaultdict
@@ -37,7 +35,7 @@ from checkers.evidence.primaries import Terms
 from checkers.evidence.text import at, names
 from harness.api import Effect, Injection, Permit, checker
 
-_AT_ONCE = 50_000
+_BATCH_SIZE = 50_000
 """The number of writes whose copies are looked up together. Each takes half a kilobyte."""
 
 
@@ -51,13 +49,15 @@ class LostElement(Struct, frozen=True):
 class LossClassifier:
     """Classifies the elements that the final primary's final state lacks.
 
-    If a fault declares no effects, a loss is forbidden only if no possible effect of that fault would excuse it.
+    If a fault does not declare its effects, a loss is forbidden only if no possible effect would permit it.
     """
 
     def __init__(self, facts: RunFacts) -> None:
         self._facts = facts
-        self._doubt = checker.why(facts.run)
-        self._at_worst = LossClassifier(RunFacts(checker.at_worst(facts.run))) if self._doubt else None
+        self._why_inconclusive = checker.why(facts.run)
+        self._at_worst = (
+            LossClassifier(RunFacts(checker.at_worst(facts.run))) if self._why_inconclusive else None
+        )
         self.copies: Copies = count_copies(facts)
         self._by_reports = ReportClassifier(facts, self.copies)
 
@@ -73,17 +73,28 @@ class LossClassifier:
             return
         rows = tuple(rows)
         for lost, at_worst in zip(self._classify(rows), self._at_worst.classify(rows), strict=True):
-            yield replace(lost, classification=self._doubted(lost.classification, at_worst.classification))
+            yield replace(
+                lost,
+                classification=self._allow_for_unknown_effects(lost.classification, at_worst.classification),
+            )
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose log entry is unknown."""
-        found = self._unreported(trace)
-        return self._doubted(found, self._at_worst.classify_trace(trace)) if self._at_worst else found
+        found = self._classify_black_box(trace)
+        return (
+            self._allow_for_unknown_effects(found, self._at_worst.classify_trace(trace))
+            if self._at_worst
+            else found
+        )
 
-    def _doubted(self, found: Classification, at_worst: Classification) -> Classification:
-        """Turn forbidden into unproved if a fault without declared effects may excuse the loss."""
-        if self._doubt and found.status is LossStatus.FORBIDDEN and at_worst.status is not found.status:
-            return found.overruled(LossStatus.UNPROVED, self._doubt)
+    def _allow_for_unknown_effects(self, found: Classification, at_worst: Classification) -> Classification:
+        """Change forbidden to unproved if a fault with undeclared effects may have permitted the loss."""
+        if (
+            self._why_inconclusive
+            and found.status is LossStatus.FORBIDDEN
+            and at_worst.status is not found.status
+        ):
+            return found.overruled(LossStatus.UNPROVED, self._why_inconclusive)
         return found
 
     def _classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
@@ -98,9 +109,9 @@ class LossClassifier:
         for epoch in sorted(by_epoch):
             yield from self._of_epoch(epoch, by_epoch[epoch])
         for write in map(ledger.write, untraced):
-            yield LostElement(write, self._unreported(WriteTrace.of(write, self._facts.contract)))
+            yield LostElement(write, self._classify_black_box(WriteTrace.of(write, self._facts.contract)))
 
-    def _unreported(self, trace: WriteTrace) -> Classification:
+    def _classify_black_box(self, trace: WriteTrace) -> Classification:
         facts, loss = self._facts, UnreportedLoss(self._facts, trace)
         rules = (
             black_box.classify_by_roles
@@ -109,24 +120,26 @@ class LossClassifier:
         )
         found = rules(loss)
         if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.reads.stale_reads:
-            # The primary's own read may show an earlier loss. It can't prove one, because it may be stale.
+            # A read of the primary may suggest an earlier loss. It is not proof, because the read may be stale.
             at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
             earlier = rules(UnreportedLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
             if earlier.status is LossStatus.FORBIDDEN:
-                found = unproved(f"{loss.node} lacked the write at {at(at_ns)}, before anything excused that")
+                found = unproved(
+                    f"{loss.node} lacked the write at {at(at_ns)}, before any permitted cause of loss"
+                )
         kept = found.status is LossStatus.PERMITTED and loss.at_final_cut()
         if kept and (loss.horizon_ns < kept.call_ns or rules(kept).status is not LossStatus.PERMITTED):
-            found = unproved(f"{kept.node} showed the write until the final power cut, which is no excuse")
+            found = unproved(f"{kept.node} showed the write until the final power cut, which permits no loss")
         if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
             found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
-        found = self._after_force(found, trace)
+        found = self._allow_for_forced_promotion(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
         causes = suspects(facts.run.injections, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
         found = replace(found, injections=tuple(injection.id for injection in causes))
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
-    def _after_force(self, found: Classification, trace: WriteTrace) -> Classification:
-        """Withdraw an accusation if an election could not know that a forced primary went on alone."""
+    def _allow_for_forced_promotion(self, found: Classification, trace: WriteTrace) -> Classification:
+        """Change a violation to unproved if an election could not know of a forced primary's degraded writes."""
         forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
         if (
             forced
@@ -143,8 +156,8 @@ class LossClassifier:
         ledger = self._facts.ledger
         found = np.array(rows, dtype=np.int64)
         found = found[np.argsort(ledger.offset[found], kind="stable")]
-        for first in range(0, len(found), _AT_ONCE):
-            some = found[first : first + _AT_ONCE]
+        for first in range(0, len(found), _BATCH_SIZE):
+            some = found[first : first + _BATCH_SIZE]
             writes = map(ledger.write, some.tolist())
             for write, copies in zip(writes, fates(self._facts, epoch, ledger.offset[some]), strict=True):
                 reported = self._by_reports.classify(write, copies)
@@ -152,7 +165,9 @@ class LossClassifier:
                     until_ns = reported.election.at_ns + self._facts.tolerance_ns
                     reported = reclassify(self._facts, write, reported, until_ns)
                 trace = WriteTrace.of(write, self._facts.contract)
-                yield LostElement(write=write, classification=self._after_force(reported, trace))
+                yield LostElement(
+                    write=write, classification=self._allow_for_forced_promotion(reported, trace)
+                )
 
 
 _AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)
@@ -165,24 +180,28 @@ _SUCCESSOR_LACKED = (
 
 
 def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_ns: int) -> Classification:
-    """Return the classification of a write that was lost by `until_ns`. Without a switchover that is `found`."""
-    if (switchover := _ending_its_term(facts, write, until_ns)) is None:
+    """Apply the rule for switchovers to a write that was lost by `until_ns`. Return `found` if none applies."""
+    if (switchover := _switchover_ending_term(facts, write, until_ns)) is None:
         return found
-    excused = found.permit in _AFTER_A_FAILOVER
+    permitted_as_failover = found.permit in _AFTER_A_FAILOVER
     reason = f"the primary handed over to {names(switchover.targets)}, which lacked the write"
     lossy = Permit.SWITCHOVER_SUFFIX in facts.contract.permits
-    if lossy and (excused or found.how in _SUCCESSOR_LACKED):
-        ruling = permitted(Permit.SWITCHOVER_SUFFIX, reason)
-    elif excused and _undisturbed(facts, switchover, min(write.call_ns, switchover.from_ns), until_ns):
-        ruling = forbidden(ViolationKind.AT_SWITCHOVER, f"{reason}; a switchover may lose nothing")
+    if lossy and (permitted_as_failover or found.how in _SUCCESSOR_LACKED):
+        classification = permitted(Permit.SWITCHOVER_SUFFIX, reason)
+    elif permitted_as_failover and _undisturbed(
+        facts, switchover, min(write.call_ns, switchover.from_ns), until_ns
+    ):
+        classification = forbidden(
+            ViolationKind.AT_SWITCHOVER, f"{reason}; a switchover must not lose writes"
+        )
     else:
-        ruling = found
+        classification = found
     injections = tuple(dict.fromkeys((switchover.id, *found.injections)))
-    return replace(ruling, election=found.election, copies=found.copies, injections=injections)
+    return replace(classification, election=found.election, copies=found.copies, injections=injections)
 
 
-def _ending_its_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
-    """Return the switchover by which the write's primary gave up the term in which it took the write."""
+def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
+    """Return the switchover that ended the term in which the primary accepted the write, if there is one."""
     for each in facts.switchovers:
         terms, primary = facts.run.derived(Terms), facts.primary_of(write)
         if each.from_ns > until_ns or primary in each.targets:

@@ -1,27 +1,25 @@
 """Checks that each write had the guaranteed copies when it was acknowledged.
 
-Too few copies are a violation even if nothing crashes. The evidence is what the nodes had reported when the client
-got its answer:
+Too few copies are a violation even if nothing crashes. The evidence is the node events up to the time at which the
+client received the acknowledgement:
 
-- A copy counts if its node had reported it by then, even if a fault destroyed it before the answer arrived.
-- An unreported copy did not exist, provided that the node's reports are complete. A node reports in order and
-  before it acts, so any later report of the same process proves that.
-- A node made no copy if the write could not reach it from the first call until the reply. That is so if the node
-  was killed, paused or without power, or if evidence proves that every path to it was cut.
+- A copy counts if its node had reported it by then, even if a fault destroyed it before the reply arrived.
+- An unreported copy did not exist, provided that the node's events are complete. A node emits its events in order
+  and before it acts, so any later event of the same process proves that they are complete.
+- A node had no copy if the write could not reach it between the first call and the reply. This applies if the node
+  was killed, paused or without power, or if evidence shows that every path to it was blocked.
 - A node had no copy on disk if its flushes were stalled from the first call until the reply, whatever it reports.
-  The write may have been in its memory and flushed later, so a stall excuses no loss.
-- Otherwise the copy is unknown: the node's reports ended around then, or its next report is a restart. The write
-  is inconclusive if the unknown copies would make enough, and a violation if not.
-- A lying disk counts as holding everything written during the lie, because its node could not know better.
-- If the system may degrade, a degraded acknowledgement guarantees the primary's disk and the nodes last reported
-as
-  in sync. If that set changed between the call and the return, any of its states is enough.
-- If a witness records that state and no client is told, any write after a fault guarantees only the primary's
-disk.
-  A stall or a cut that ends well within the system's timeouts is no such fault.
+  The node may have had the write in memory and flushed it later, so a stall never permits a loss.
+- Otherwise the copy is unknown, because the node's events end near that time or its next event is a restart. The
+  result is inconclusive if the unknown copies would be enough, and a violation if they would not.
+- A disk that fakes its flushes counts as having everything written meanwhile, because its node cannot detect that.
+- If the system may degrade, a degraded acknowledgement guarantees the primary's disk and the nodes that were last
+  reported as in sync. If that set changed between the call and the return, any version of the set is enough.
+- If the system degrades without telling clients, any write after a fault guarantees only the primary's disk. A
+  stall or a partition that is much shorter than the system's timeouts does not count as such a fault.
 
-If a system reports nothing, this checker can prove too few copies, but never enough. A copy then also counts as
-missing if its confirmation had no path back to the primary.
+For a system without node events, this checker can prove that there were too few copies, but never that there were
+enough. In that case, a copy also counts as missing if its confirmation had no path back to the primary.
 """
 
 from collections.abc import Iterator
@@ -60,7 +58,7 @@ class CopiesAtAck(Checker):
     judges_reports = True
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Judge every acknowledged write. About 4 µs a write."""
+        """Check every acknowledged write. This takes about 4 µs per write."""
         facts = RunFacts(run)
         copies = count_copies(facts)
         ledger = facts.ledger
@@ -68,13 +66,13 @@ class CopiesAtAck(Checker):
         degraded = ledger.operations(ledger.acknowledged() & ledger.degraded)
         short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
         if not run.reports:
-            return _unreported(self.name, facts, copies)
+            return _check_black_box(self.name, facts, copies)
         statistics = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
         if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
             statistics["fewest_disks"] = min(known)
         if not acknowledged:
             return replace(inconclusive_result(self.name, "no write was acknowledged"), statistics=statistics)
-        unknown = "acknowledged with copies that can't be proved"
+        unknown = "acknowledged with copies that cannot be proved"
         findings = [
             *_findings(facts, copies),
             *_explanations(facts, copies, copies.unproved, Verdict.INCONCLUSIVE, unknown),
@@ -84,14 +82,14 @@ class CopiesAtAck(Checker):
             findings.append(inconclusive_finding(title))
         if findings:
             summary = f"of {plural(acknowledged, 'acknowledged write')}, {short} had too few copies"
-            summary += f"; {unproved + untraced} undecided" if unproved + untraced else ""
+            summary += f"; {unproved + untraced} inconclusive" if unproved + untraced else ""
         else:
             summary = f"{plural(acknowledged - degraded, 'write')} acknowledged {run.contract.guarantee}"
             summary += f"; {degraded} degraded, with fewer copies" if degraded else ""
         return result_of(self.name, summary, findings, statistics=statistics)
 
 
-def _unreported(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
+def _check_black_box(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
     ledger = facts.ledger
     if not (short := ledger.operations(copies.short)):
         return not_applicable(
@@ -145,4 +143,4 @@ def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterato
         delay_ms = (at_ns - returned_ns) / 1e6
         yield f"{at(at_ns)}: {node} stored the write ({medium}), {delay_ms:.3f} ms after the answer"
     for node in sorted(holders.unknown):
-        yield f"not known: the reports of {node} may be incomplete around then"
+        yield f"not known: the node events of {node} may be incomplete around that time"

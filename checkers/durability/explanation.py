@@ -1,9 +1,8 @@
-"""Explains a group of lost writes in one sentence and a few steps, by the explanation of the first write.
+"""Writes the explanations of lost writes.
 
-With reports the explanation names the holders and the election. Without them it has only what clients and faults
-showed.
-
-The explanation of a lost write: who acknowledged it, which nodes held it, and what destroyed the copies.
+`loss_explanation` lists everything that happened to one write: which node acknowledged it, which nodes had copies,
+and what destroyed them. `loss_diagnosis` summarizes a group of lost writes in one sentence and a few steps, using
+the first write as the example. Without node events, both can mention only client operations and faults.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -33,21 +32,23 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     """Return the diagnosis of the operations `ids`, which were lost in the same way as `first`."""
     found, ledger = first.classification, facts.ledger
     mode = "the scenario" if facts.run.guarantee else facts.contract.mode
-    ruling = {
+    conclusion = {
         LossStatus.FORBIDDEN: f"{mode} forbids it",
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
     no_failure = only_planned_work(facts.run.injections) and not facts.run.unexpected_exits
     if found.status is LossStatus.PERMITTED and no_failure:
-        ruling += ", although no machine failed"
+        conclusion += ", although no machine failed"
     alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
     first = replace(first, write=alone or first.write)
     faults, last = _faults(facts, first), _last_destroyer(facts, first, alone=alone is not None)
     if found.election is not None:
-        sentence, steps = _dropped(facts, first, found.election, one=len(ids) == 1)
+        sentence, steps = _explain_dropped(facts, first, found.election, one=len(ids) == 1)
     else:
-        sentence, steps = _vanished(facts, first, faults, last, one=len(ids) == 1, alone=alone is not None)
+        sentence, steps = _explain_without_election(
+            facts, first, faults, last, one=len(ids) == 1, alone=alone is not None
+        )
     if last and found.copies:
         sentence = f"At {at(last.from_ns)} {fault_name(last)} destroyed the last copy. {sentence}"
     if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
@@ -56,7 +57,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     faults = list(dict.fromkeys(filter(None, (last, *faults, *destroyers(facts, first)))))
     diagnosis = Diagnosis(
         clause=f"{found.status}-loss",
-        title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {ruling}",
+        title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {conclusion}",
         sentence=sentence,
         operations=sorted(ids, key=lambda id_: id_ != first.write.id),
         lost=True,
@@ -71,8 +72,8 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
 def destroyers(facts: RunFacts, lost: LostElement) -> list[Injection]:
     """Return the faults that destroyed a copy of the write before its loss was certain.
 
-    Without reports any node may have had a copy. Then the result has the first fault that took each node's memory,
-    and the first that took its disk.
+    Without node events, any node may have had a copy. The result then contains, for each node, the first fault
+    that destroyed its memory contents and the first fault that destroyed its disk.
     """
     by_ns = (_certain_ns(facts, lost) or FOREVER) + facts.tolerance_ns
     if copies := lost.classification.copies:
@@ -87,9 +88,9 @@ def destroyers(facts: RunFacts, lost: LostElement) -> list[Injection]:
 
 
 def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injection | None:
-    """Return the fault that destroyed the write's last copy, or None if a copy outlived the faults.
+    """Return the fault that destroyed the write's last copy, or None if a copy survived the faults.
 
-    Without reports that is the last fault which can have destroyed a copy before a later write survived.
+    Without node events, return the last fault that may have destroyed a copy before a later write survived.
     """
     faults = destroyers(facts, lost)
     if copies := lost.classification.copies:
@@ -102,7 +103,7 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injec
 
 
 def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
-    """Return when the evidence first shows the loss: at an election, at a successor's write, or in the end."""
+    """Return when the loss first became evident: at an election, at a successor's write, or at the final read."""
     if election := lost.classification.election:
         return max(election.at_ns, lost.write.end_ns)  # a deposed primary acknowledges after the election
     successor = None if lost.classification.copies else _successor(facts, lost)
@@ -112,18 +113,19 @@ def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
 def _explained_by(
     found: Classification, ids: Sequence[int], *, reports: bool
 ) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
-    """Return the causes that would explain a group of losses, and the writes that such a cause must concern.
+    """Return the findings that could explain these losses, and the writes that such a finding must involve.
 
-    A damaged state spreads by snapshots, so other checkers see only a part of it. One common write is enough then.
+    A corrupt state spreads through snapshots, so other checkers see only part of it. In that case, it is enough
+    that the finding involves one of the writes.
     """
     logs = ("retention", "truncation", "durability/unique-epochs")
     if found.status is not LossStatus.FORBIDDEN:
         return (), ()
     if found.how == ViolationKind.NOT_IN_STATE:
         return ("durability/atomicity", "convergence", *logs), [ids]
-    if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):  # one copy would have been enough
+    if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):  # One copy would have been enough.
         return logs, list(zip(ids))
-    copies = ("copies",) if reports else ()  # without reports only some missing copies are ever proved
+    copies = ("copies",) if reports else ()  # Without node events, `copies` detects only some missing copies.
     return (*copies, *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
@@ -138,7 +140,7 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.injections, *active))]
     if lost.classification.copies:
         return faults[:FAULTS]
-    # The time of the loss is unknown, so the nearest faults matter most, and the next promotion.
+    # The time of the loss is unknown, so show the earliest faults and the next promotion.
     faults = sorted(faults, key=lambda each: each.from_ns)[:FAULTS]
     promotions = [each for each in facts.promotions if each.injection_proven and each.from_ns > acked_ns]
     return faults + [each for each in promotions[:1] if each not in faults]
@@ -152,7 +154,7 @@ def _acknowledged_alone(facts: RunFacts, ids: Sequence[int]) -> LedgerRow | None
     return next(ledger.writes(alone & ledger.lost() & np.isin(ledger.id, ids)), None) if several else None
 
 
-def _acknowledged(facts: RunFacts, lost: LostElement) -> ExplanationStep:
+def _acknowledgement_step(facts: RunFacts, lost: LostElement) -> ExplanationStep:
     write, by_ns = lost.write, lost.write.end_ns + facts.tolerance_ns
     primary, degraded = facts.primary_of(write) or "the system", " as degraded" * write.degraded
     copies = lost.classification.copies
@@ -163,7 +165,7 @@ def _acknowledged(facts: RunFacts, lost: LostElement) -> ExplanationStep:
     return ExplanationStep(write.end_ns, f"{write.element} is {where}; {primary} acknowledges it{degraded}")
 
 
-def _dropped(
+def _explain_dropped(
     facts: RunFacts, lost: LostElement, election: Elected, *, one: bool
 ) -> tuple[str, list[ExplanationStep]]:
     """Return the sentence and the last steps for a write that an election dropped."""
@@ -174,7 +176,9 @@ def _dropped(
     match found.how:
         case ViolationKind.VOTER_HELD:
             voted = "the operator had compared" if election.cause is Cause.OPERATOR else "voted for it"
-            sentence = f"{won} although {_behind(facts, election, found.holders[0])}, which {voted}."
+            sentence = (
+                f"{won} although {_describe_log_gap(facts, election, found.holders[0])}, which {voted}."
+            )
         case ViolationKind.HOLDER_UNHEARD:
             sentence = f"{won} by {listed(election.heard)} without {holders}, which held {writes}."
             kind = f"degraded-{kind}" if lost.write.degraded else kind
@@ -194,16 +198,16 @@ def _dropped(
     if found.how == ViolationKind.STALE_PRIMARY:
         accepts = decisive(lost.write.call_ns, f"the old primary still accepts {lost.write.element}", kind)
         steps = [ExplanationStep(election.at_ns, becomes_primary(election)), accepts]
-    cuts = [(copy.lost_ns or 0, copy.node) for copy in found.copies if copy.loss is CopyLoss.TRUNCATED]
-    steps.append(_acknowledged(facts, lost))
-    if not cuts:
-        return sentence, [*steps, _missing(facts, lost)]
-    cut_ns, node = min(cuts)
-    then = f" {node} then deleted {writes}." if cut_ns >= election.at_ns else ""
-    return sentence + then, [*steps, ExplanationStep(cut_ns, f"{node} deletes the write")]
+    truncations = [(copy.lost_ns or 0, copy.node) for copy in found.copies if copy.loss is CopyLoss.TRUNCATED]
+    steps.append(_acknowledgement_step(facts, lost))
+    if not truncations:
+        return sentence, [*steps, _final_read_step(facts, lost)]
+    truncated_ns, node = min(truncations)
+    then = f" {node} then deleted {writes}." if truncated_ns >= election.at_ns else ""
+    return sentence + then, [*steps, ExplanationStep(truncated_ns, f"{node} deletes the write")]
 
 
-def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
+def _describe_log_gap(facts: RunFacts, election: Elected, voter: str) -> str:
     """Compare the winner's log with the log that a voter had reported by then."""
     end = position_at(facts.run, voter, election.at_ns - facts.tolerance_ns - 1).memory
     if (gap := end - election.log_offset) > 0:
@@ -211,7 +215,7 @@ def _behind(facts: RunFacts, election: Elected, voter: str) -> str:
     return f"its log lacked acknowledged writes that had reached {voter}"
 
 
-def _vanished(
+def _explain_without_election(
     facts: RunFacts,
     lost: LostElement,
     faults: list[Injection],
@@ -223,18 +227,18 @@ def _vanished(
     """Return the sentence and the last steps for a write that no reported election dropped."""
     found, final_primary, primary = lost.classification, facts.run.final_primary, facts.primary_of(lost.write)
     writes = "the write" if one else "the writes"
-    acknowledged, missing = _acknowledged(facts, lost), _missing(facts, lost)
+    acknowledged, missing = _acknowledgement_step(facts, lost), _final_read_step(facts, lost)
     successor = None if found.copies else _successor(facts, lost)
-    steps, turn, kind = [acknowledged, missing], missing, found.how
+    steps, turning_point, kind = [acknowledged, missing], missing, found.how
     if successor:
-        turn = ExplanationStep(
+        turning_point = ExplanationStep(
             successor.end_ns, f"{successor.node} acknowledges writes in place of {primary}"
         )
-        steps.append(turn)
+        steps.append(turning_point)
     later = [each for each in faults if each.from_ns > lost.write.end_ns]
     handovers = [each for each in faults if each in facts.switchovers]
     if alone and kind == ViolationKind.COPY_REMAINED:
-        turn, kind = acknowledged, "acknowledged-while-cut-off"
+        turning_point, kind = acknowledged, "acknowledged-while-cut-off"
     elif not (successor or found.copies) and later and later[0].has_effect(Effect.MEMORY_LOST):
         kind += "+power-cut"
     if found.how == ViolationKind.NOT_IN_STATE:
@@ -245,20 +249,24 @@ def _vanished(
         which = "the write" if one else "one of these writes"
         sentence = f"At {at(lost.write.end_ns)} {primary or 'the system'} acknowledged {which}"
         if alone:
-            sentence += " while it was cut off from all replicas"
+            sentence += " while it was isolated from all replicas"
         elif faults and faults[0] not in later and not (last or handovers):
             sentence += f", during {fault_name(faults[0])}"
-        if not (last or successor):  # a killed process loses what it has not yet written
+        if not (
+            last or successor
+        ):  # Prefer a kill, which discards data that the process has not yet written.
             last = min(later, key=lambda each: not each.has_effect(Effect.KILLED), default=None)
         after = f"after {fault_name(last)} at {at(last.from_ns)}, " if last else ""
-        sentence += f"; {after}{_afterwards(facts, (*later, *handovers), successor)}."
+        sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), successor)}."
         if found.status is LossStatus.UNPROVED:
-            sentence += f" The evidence does not decide: {found.reason}."
-    return sentence, [replace(step, kind=kind, decisive=True) if step is turn else step for step in steps]
+            sentence += f" The evidence is inconclusive: {found.reason}."
+    return sentence, [
+        replace(step, kind=kind, decisive=True) if step is turning_point else step for step in steps
+    ]
 
 
-def _afterwards(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
-    """Say what happened between a write's acknowledgement and the final read."""
+def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
+    """Describe what happened between a write's acknowledgement and the final read."""
     if successor is None:
         return f"{facts.run.final_primary} lacked the write in the end"
     for each in faults:
@@ -282,7 +290,7 @@ def _successor(facts: RunFacts, lost: LostElement) -> LedgerRow | None:
     return None if write.node in (None, lost.write.node) else write
 
 
-def _missing(facts: RunFacts, lost: LostElement) -> ExplanationStep:
+def _final_read_step(facts: RunFacts, lost: LostElement) -> ExplanationStep:
     key = lost.write.key
     error = f": {facts.ledger.gone[key]}" if key in facts.ledger.gone else ""
     return ExplanationStep(
@@ -325,7 +333,7 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
         lines.append("the write's holders are unknown")
     if (said := facts.ledger.gone.get(lost.write.key)) is not None:
         lines.append(
-            f"in the end {facts.run.final_primary} says that {lost.write.key} does not exist: {said}"
+            f"in the end {facts.run.final_primary} reports that {lost.write.key} does not exist: {said}"
         )
     return Finding(
         verdict=VERDICTS[lost.classification.status],

@@ -1,9 +1,11 @@
-"""Finds what no contract permits under any fault: resurrected, invented, repeated, torn and reordered writes.
+"""Checks for corrupt data, in the results of reads and in the files of the nodes.
 
-Checks what the system's own tool, such as SQLite's `integrity_check`, found in each node's files at the end.
+`integrity_violations` finds what no contract permits under any fault: failed writes that took effect, values that
+no client wrote, and writes that were duplicated, partly applied or reordered.
 
-Damaged files are a violation even if every read was right. They prove nothing if a fault may have damaged a disk:
-replication can carry that damage to any node.
+`Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
+violation even if every read was correct. They are inconclusive if a fault may have damaged a disk, because
+replication can spread that damage to any node.
 """
 
 from collections import Counter
@@ -43,7 +45,7 @@ EXPLANATIONS = 10
 
 
 class _Damage(Struct, frozen=True):
-    """A finding about a `write`. The `read` showed `what` is wrong with a key; None stands for the final read."""
+    """A finding about `write`. `read` showed the error `what` in `key`. None means the final read."""
 
     finding: Finding
     key: str
@@ -53,13 +55,17 @@ class _Damage(Struct, frozen=True):
 
 
 def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
-    """Yield the violations that no mode excuses."""
+    """Yield the violations that are forbidden in every mode."""
     for clause, title, find in (
-        ("failed-writes", "{} took effect after the client had reported a failure", _resurrected),
-        ("only-written-values", "reads showed {} that no client had made", _invented),
-        ("exactly-once", "{} took effect more than once", _repeated),
-        ("atomicity", "{} of several keys took effect only in part", _torn),
-        ("list-order", "reads of lists skipped or misplaced {}", _disordered),
+        (
+            "failed-writes",
+            "{} took effect after the client had reported a failure",
+            _find_applied_failed_writes,
+        ),
+        ("only-written-values", "reads showed {} that no client had made", _find_unwritten_values),
+        ("exactly-once", "{} took effect more than once", _find_duplicates),
+        ("atomicity", "{} of several keys took effect only in part", _find_partial_writes),
+        ("list-order", "reads of lists skipped or misplaced {}", _find_order_violations),
     ):
         if found := list(find(facts)):
             diagnosis = _diagnosis(facts, clause, title, found)
@@ -89,7 +95,7 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
     return with_explanation(diagnosis, *written, *faults, decisive(read_ns, f"{read} shows {first.what}"))
 
 
-def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
+def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
     """Find failed writes that took effect."""
     ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
@@ -99,40 +105,42 @@ def _resurrected(facts: RunFacts) -> Iterator[_Damage]:
             f"the final state of {facts.run.final_primary} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
-    for (key, value), sighting in facts.run.derived(Sightings).refused.items():
+    for (key, value), read_summary in facts.run.derived(Sightings).refused.items():
         if value not in ledger.final.get(key, ()):
-            finding = violation(f"{key}={value} was refused, but a read returned it", str(sighting))
-            yield _Damage(finding, key, facts.write_of(key, value), f"{key}={value}, {although}", sighting)
+            finding = violation(f"{key}={value} was refused, but a read returned it", str(read_summary))
+            yield _Damage(
+                finding, key, facts.write_of(key, value), f"{key}={value}, {although}", read_summary
+            )
 
 
-def _invented(facts: RunFacts) -> Iterator[_Damage]:
+def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
     """Find elements that nobody wrote."""
     for key, value in facts.ledger.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
     seen = facts.run.derived(Sightings)
     written = facts.ledger.absent() if seen.absent else {}
-    for (key, value), sighting in seen.absent.items():
+    for (key, value), read_summary in seen.absent.items():
         if (key, value) not in written:
-            finding = violation(f"{key}={value} was read, but nobody wrote it", str(sighting))
-            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", sighting)
+            finding = violation(f"{key}={value} was read, but nobody wrote it", str(read_summary))
+            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", read_summary)
 
 
-def _repeated(facts: RunFacts) -> Iterator[_Damage]:
+def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
     """Find elements that a list shows twice."""
-    for (key, value), sighting in facts.run.derived(Sightings).repeated.items():
+    for (key, value), read_summary in facts.run.derived(Sightings).repeated.items():
         finding = violation(
-            f"{key}={value} was written once, and is in its list more than once", str(sighting)
+            f"{key}={value} was written once, and is in its list more than once", str(read_summary)
         )
         what = f"{key}={value} more than once, although a client had written it only once"
-        yield _Damage(finding, key, facts.write_of(key, value), what, sighting)
+        yield _Damage(finding, key, facts.write_of(key, value), what, read_summary)
 
 
-def _torn(facts: RunFacts) -> Iterator[_Damage]:
+def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
     """Find operations with several writes of which only some survived.
 
-    A `peek` shows its keys at one moment. An operation with an unknown outcome may take effect between two peeks,
-    and then the earlier peek rightly lacks its part.
+    A `peek` reads all its keys at one moment. An operation with an unknown outcome may take effect between two
+    peeks, so it is not a violation if only the earlier peek lacks its writes.
     """
     ledger = facts.ledger
     if not len(ledger.id):
@@ -170,18 +178,18 @@ def _missed(
     )
 
 
-def _disordered(facts: RunFacts) -> Iterator[_Damage]:
+def _find_order_violations(facts: RunFacts) -> Iterator[_Damage]:
     """Find reads of lists that the final list contradicts."""
     for disorder in facts.run.derived(Sightings).disorders:
         how = "without" if disorder.missing else "before"
         finding = violation(
             f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",
-            str(disorder.sighting),
+            str(disorder.read_summary),
             f"both were acknowledged by then, and the final list has {disorder.first} first",
         )
         key, first = disorder.key, disorder.first
         what = f"{key}={disorder.second} {how} {key}={first}, which comes first in the final list"
-        yield _Damage(finding, key, facts.write_of(key, first), what, disorder.sighting)
+        yield _Damage(finding, key, facts.write_of(key, first), what, disorder.read_summary)
 
 
 def _elements(writes: Sequence[LedgerRow]) -> str:
@@ -189,7 +197,7 @@ def _elements(writes: Sequence[LedgerRow]) -> str:
 
 
 def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
-    """Find counters whose final value is out of bounds. A single increment leaves no trace, but the sum does.
+    """Find counters whose final value is out of bounds. Increments cannot be checked one by one, only as a sum.
 
     The lower bound is the sum of the acknowledged increments that the surviving history certainly contains. The
     upper bound is the sum of all increments that may have happened.
@@ -210,12 +218,12 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
                 f"{key} is {final} in the end: it {what}",
                 f"sum of the acknowledged increments that no failover dropped: {least[key]}",
                 f"sum of all increments that may have happened: {most[key]}",
-                diagnosis=_miscounted(facts, key, final, range(least[key], most[key] + 1), failed[key]),
+                diagnosis=_diagnose_counter(facts, key, final, range(least[key], most[key] + 1), failed[key]),
             )
 
 
-def _miscounted(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
-    """Diagnose a counter. An excess follows from failed writes that took effect only if they can add up to it."""
+def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
+    """Diagnose a wrong counter. An excess is attributed to failed increments only if their sum can explain it."""
     least, most = possible.start, possible.stop - 1
     history, refused = facts.run.history, 0 < final - most <= failed
     if final < least:
@@ -263,14 +271,18 @@ class Integrity(Checker):
         damaged = {node: each for node, each in run.inspections.items() if each.damage}
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
-        struck = [node for node in runbook.struck(run.injections, UNSOUND_DISK) if node in run.contract.nodes]
-        excuse = f"a fault damaged the disk of {names(struck)}" if struck else checker.why(run)
+        damaged_disks = [
+            node for node in runbook.struck(run.injections, UNSOUND_DISK) if node in run.contract.nodes
+        ]
+        permitted_cause = (
+            f"a fault damaged the disk of {names(damaged_disks)}" if damaged_disks else checker.why(run)
+        )
         findings = []
         for node, each in damaged.items():
             title = f"{each.by} found damage on {node}"
             findings.append(
-                inconclusive_finding(title, excuse, *each.damage)
-                if excuse
+                inconclusive_finding(title, permitted_cause, *each.damage)
+                if permitted_cause
                 else violation(title, *each.damage)
             )
         return result_of(self.name, f"{tools} found damage on {names(damaged)}", findings)

@@ -1,14 +1,10 @@
 """Checks that every acknowledged write survived the faults, or that the contract permits its loss.
 
-An element is lost if its write was acknowledged and the final primary's final state lacks it.
-`checkers.durability` classifies each loss, and also finds the damage that no contract permits.
+An element is lost if its write was acknowledged and the final state of the final primary lacks it. Only writes
+whose keys were read at the end can count as lost. `checkers.durability.classifier` classifies each loss, and
+`checkers.durability.integrity` finds corrupt data.
 
-A run proves nothing if no write was acknowledged, or if the final state could not be read. Only writes whose keys
-were read at the end can count as lost.
-
-Sums up the lost writes of a run, and picks the losses that get an explanation.
-
-Most losses leave only a few numbers behind, so memory stays small however many writes a run loses.
+The result is inconclusive if no write was acknowledged, or if the final state could not be read.
 """
 
 from array import array
@@ -51,13 +47,13 @@ class Durability(Checker):
     name = "durability"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Judge the run in two passes over its history."""
+        """Check the run in two passes over its history."""
         facts = RunFacts(run)
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
         totals = LossTotals(run.injections, LossClassifier(facts).classify(rows))
-        rivals = tuple(_rivals(facts))
-        others = (*integrity_violations(facts), *_gaps(facts))
+        rivals = tuple(_find_reused_epochs(facts))
+        others = (*integrity_violations(facts), *_find_missing_evidence(facts))
         explanation, diagnose = partial(loss_explanation, facts), partial(loss_diagnosis, facts)
         findings = (*rivals, *totals.findings(explanation, diagnose, what="acknowledged and lost"), *others)
         statistics = {
@@ -67,12 +63,16 @@ class Durability(Checker):
         }
         if statistics["looked_for"]:
             statistics |= {**totals.counts(), **totals.rpo()}
-        summary = _summary(run, statistics) + _gone(facts, rows) + _besides((*rivals, *others))
+        summary = (
+            _summary(run, statistics)
+            + _missing_key_error(facts, rows)
+            + _summarize_other_violations((*rivals, *others))
+        )
         applies = bool(findings or statistics["looked_for"])
         return result_of(self.name, summary, findings, statistics=statistics, applies=applies)
 
 
-def _rivals(facts: RunFacts) -> Iterator[Finding]:
+def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
     for before, after in facts.lineage.forgotten:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
@@ -81,20 +81,28 @@ def _rivals(facts: RunFacts) -> Iterator[Finding]:
             title = f"{after.node} began epoch {after.epoch} {twice}"
             kind = "forgotten-with-the-disk" if lost else "forgotten"
             when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
-            yield violation(title, f"{when}: {why}", diagnosis=_reused(facts, title, before, after, kind))
+            yield violation(
+                title, f"{when}: {why}", diagnosis=_diagnose_reused_epoch(facts, title, before, after, kind)
+            )
     for first, second in facts.lineage.rivals:
         forgetful = facts.lied_to(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
-        excuse = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
+        permitted_cause = (
+            f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
+        )
         yield (
-            inconclusive_finding(title, excuse)
+            inconclusive_finding(title, permitted_cause)
             if forgetful
-            else violation(title, diagnosis=_reused(facts, title, first, second, "two-primaries"))
+            else violation(
+                title, diagnosis=_diagnose_reused_epoch(facts, title, first, second, "two-primaries")
+            )
         )
 
 
-def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: str) -> Diagnosis:
-    """Diagnose an epoch number that was used again. Nodes can't tell the entries of the two epochs apart."""
+def _diagnose_reused_epoch(
+    facts: RunFacts, title: str, first: Elected, second: Elected, kind: str
+) -> Diagnosis:
+    """Diagnose a reused epoch number, which makes the entries of two epochs indistinguishable."""
     faults, ledger = last_fault(facts.run.injections, second.heard, second.at_ns), facts.ledger
     unanswered = (ledger.epoch < 0) & (ledger.call_ns >= first.at_ns)
     diagnosis = Diagnosis(
@@ -109,8 +117,8 @@ def _reused(facts: RunFacts, title: str, first: Elected, second: Elected, kind: 
     return with_explanation(diagnosis, began, *faults, again)
 
 
-def _gaps(facts: RunFacts) -> Iterator[Finding]:
-    """Yield the gaps in the run's evidence."""
+def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
+    """Yield an inconclusive finding if no write was acknowledged or the final reads are incomplete."""
     ledger, final_primary = facts.ledger, facts.run.final_primary
     acknowledged = ledger.acknowledged()
     if not acknowledged.any():
@@ -145,15 +153,15 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
     return summary
 
 
-def _gone(facts: RunFacts, rows: Sequence[int]) -> str:
+def _missing_key_error(facts: RunFacts, rows: Sequence[int]) -> str:
     """Quote the final primary's error if writes were lost together with their key or table."""
     ledger = facts.ledger
     keys = (ledger.keys[code] for code in dict.fromkeys(ledger.key[rows].tolist()) if ledger.gone)
     error = next((ledger.gone[key] for key in keys if key in ledger.gone), None)
-    return "" if error is None else f"; in the end {facts.run.final_primary} says: {error}"
+    return "" if error is None else f"; in the end {facts.run.final_primary} reports: {error}"
 
 
-def _besides(others: Sequence[Finding]) -> str:
+def _summarize_other_violations(others: Sequence[Finding]) -> str:
     """Summarize the violations other than losses."""
     titles = [finding.title for finding in others if finding.verdict is Verdict.FAILED]
     if not titles:
@@ -166,7 +174,7 @@ EXPLANATIONS = 10
 
 
 class _LossGroup:
-    """Losses with the same status that came about in the same way."""
+    """Losses that have the same status and the same cause."""
 
     def __init__(self) -> None:
         self.first: list[LostElement] = []
@@ -174,7 +182,7 @@ class _LossGroup:
 
 
 class LossTotals:
-    """The totals of some losses of one run."""
+    """Counts and groups lost writes. Only the first few of each group are kept in full, to limit memory use."""
 
     def __init__(self, injections: Iterable[Injection], losses: Iterable[LostElement]) -> None:
         self._began = {injection.id: injection.from_ns for injection in injections}
@@ -195,7 +203,7 @@ class LossTotals:
         return {"lost": len(counted), **counts}
 
     def rpo(self) -> dict[str, Any]:
-        """Return the loss in operations, bytes and seconds.
+        """Return the measured RPO in operations, bytes and seconds.
 
         The seconds run from the oldest lost acknowledgement to the fault that caused the loss. If the primary kept
         acknowledging during the fault, they run to the last lost acknowledgement.
@@ -217,7 +225,7 @@ class LossTotals:
         *,
         what: str,
     ) -> Iterator[Finding]:
-        """Yield the worst losses as explanations, and the others as ranges of offsets under the title `what`.
+        """Yield full explanations of the most severe losses, and list the rest by offset under the title `what`.
 
         `diagnose` gets the first loss of each group, and the ids of the group's operations.
         """

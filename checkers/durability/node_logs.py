@@ -1,27 +1,23 @@
-"""Checks that a restarted node still has every entry that it reported as durable.
+"""Checks that nodes do not discard log entries when they restart or truncate their logs.
 
-A copy counts because its node reported it, so the report must be true at every restart. Other copies may hide the
-defect in this run, but not in every run. Likewise, a node may refuse its disk only if a fault damaged the disk.
+`Retention` checks that a restarted node still has every entry that it reported as durable. A missing entry is a
+violation even if other copies prevented a loss in this run. Entries may be missing only if the node truncated
+them, has a new disk (a new identity), or has a disk that faked flushes or was damaged. After a flipped bit, the
+node must refuse to start rather than drop entries. If the power also failed, the node cannot distinguish damaged
+last entries from a torn write, so it may drop them.
 
-Entries may be missing if the node truncated them, has a new disk (a new identity), or has a disk that lied or lost
-data. After a flipped bit the node must refuse its disk instead of starting with less. If the power also failed,
-the node can't distinguish damaged last entries from a torn write, so it may drop them.
+A node may refuse to use its disk only if a fault damaged the disk. Any other refusal is a violation, unless
+something outside the run may have damaged the disk, which makes it inconclusive. That is possible if other
+programs can write to the disk, or if the node's process exited unexpectedly earlier on a real machine.
 
-A refusal is only inconclusive if something outside the run may have damaged the disk. That is the case if others
-can write to the disk, or if the node's process died earlier on a real machine.
+`Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrongly truncated
+entry is usually fetched again a moment later, and is lost only if the primary crashes in between, so the
+truncation itself counts as the violation. Truncations are compared with the log that the primary had at its
+election (see `checkers.evidence.epochs`). They are not compared with the final state, because a second failover
+can bring an entry back.
 
-Checks that a node truncates only entries that its primary lacks.
-
-A rejoining node must truncate the entries that the new primary never had, and must keep all others. A wrongly
-truncated entry is usually fetched again a moment later, and is lost only if the primary dies in between. So the
-truncation is a violation in itself.
-
-The reference is the log of the followed primary, not the final state. An entry that the first new primary lacked
-may return with a second failover. The elections show which entries a primary began with, even if they are in its
-snapshot by now (`checkers.evidence.epochs`).
-
-The checker judges only reported truncations of acknowledged entries. A node that installs a snapshot truncates
-the entries that the snapshot lacks. Compaction, a new disk and a power cut are no truncations.
+Only reported truncations of acknowledged entries are checked. Installing a snapshot truncates the entries that the
+snapshot lacks. Compaction, a new disk and a power failure do not count as truncations.
 """
 
 from collections.abc import Iterator, Sequence
@@ -101,31 +97,31 @@ class _DurableLog:
         ]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
-        """(epoch, first offset, last offset, time of the report), by offset and without overlaps."""
+        """Tuples of (epoch, first offset, last offset, time of the event), sorted by offset and disjoint."""
 
     def store(self, event: Stored) -> None:
         """Record entries that are new on the disk."""
         if event.medium is Medium.DISK and (not self._ranges or self._end() < (event.epoch, event.last)):
-            self._cut(event.first)
+            self._truncate(event.first)
             self._ranges.append((event.epoch, event.first, event.last, event.at_ns))
 
     def apply(self, event: NodeEvent) -> Iterator[Finding]:
-        """Apply any other report, and yield what it violates."""
+        """Process a node event other than `Stored`, and yield the resulting findings."""
         match event:
             case Truncated(first=first):
-                self._cut(first)
+                self._truncate(first)
             case Started():
                 if event.identity == self._identity:
                     self.restarts += 1
-                    yield from self._lacking(event)
+                    yield from self._check_restart(event)
                 self._identity = event.identity
                 self._ranges.clear()
             case Damaged(at_ns=at_ns):
                 self.restarts += 1
-                if not self._struck(at_ns, UNSOUND_DISK):
+                if not self._faults_with(at_ns, UNSOUND_DISK):
                     yield self._refusal(event)
 
-    def _lacking(self, started: Started) -> Iterator[Finding]:
+    def _check_restart(self, started: Started) -> Iterator[Finding]:
         if not self._ranges or self._may_forget(started.at_ns):
             return
         epoch, _, last, reported_ns = self._ranges[-1]
@@ -136,22 +132,22 @@ class _DurableLog:
             f"{at(reported_ns)}: {self._node} reported the entry on disk",
             f"{at(started.at_ns)}: {self._node} started, and its log ended with entry {started.log_offset} "
             f"of epoch {started.log_epoch}",
-            diagnosis=self._shortened(started),
+            diagnosis=self._diagnose_missing_entries(started),
         )
 
     def _refusal(self, event: Damaged) -> Finding:
-        kind = DISK_ERROR if self._struck(event.at_ns, (Effect.DISK_FAILED,)) else ""
+        kind = DISK_ERROR if self._faults_with(event.at_ns, (Effect.DISK_FAILED,)) else ""
         diagnosis = Diagnosis(
             clause="readable-disk",
             title=f"{self._node} refused its disk, though no fault had damaged it",
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
             follows=(f"copies/ack/{kind}",) if kind else (),
         )
-        sound = self._sealed and all(
+        undamaged = self._sealed and all(
             unexpected_exit_ns > event.at_ns for unexpected_exit_ns in self._unexpected_exits_ns
         )
         return Finding(
-            verdict=Verdict.FAILED if sound else Verdict.INCONCLUSIVE,
+            verdict=Verdict.FAILED if undamaged else Verdict.INCONCLUSIVE,
             title=diagnosis.title,
             lines=(f"{at(event.at_ns)}: {event.reason}",),
             diagnosis=self._with_explanation(
@@ -159,12 +155,14 @@ class _DurableLog:
             ),
         )
 
-    def _shortened(self, started: Started) -> Diagnosis:
+    def _diagnose_missing_entries(self, started: Started) -> Diagnosis:
         node, ledger, (epoch, last) = self._node, self._facts.ledger, self._end()
         end = f"entry {started.log_offset} of epoch {started.log_epoch}"
         log = f"a log that ends with {end}" if started.log_offset else "an empty log"
         gone = (ledger.epoch <= epoch) & (ledger.offset > started.log_offset) & (ledger.offset <= last)
-        kind = next((kind for effect, kind in _AFTER.items() if self._struck(started.at_ns, (effect,))), "")
+        kind = next(
+            (kind for effect, kind in _AFTER.items() if self._faults_with(started.at_ns, (effect,))), ""
+        )
         diagnosis = Diagnosis(
             clause="durable-entries",
             title=f"{node} restarted without entries that it had reported as durable",
@@ -176,20 +174,20 @@ class _DurableLog:
         )
         return self._with_explanation(diagnosis, started.at_ns, f"starts with {log}", kind)
 
-    def _with_explanation(self, diagnosis: Diagnosis, at_ns: int, deed: str, kind: str) -> Diagnosis:
-        """Add the explanation: the node's last report, its last fault, and what it did then."""
+    def _with_explanation(self, diagnosis: Diagnosis, at_ns: int, action: str, kind: str) -> Diagnosis:
+        """Add the explanation: the last entry that the node stored, its last fault, and what the node did next."""
         reports = (
             ExplanationStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
             for epoch, _, last, reported_ns in self._ranges[-1:]
         )
         faults = last_fault(self._injections, [self._node], at_ns)
-        return with_explanation(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {deed}", kind))
+        return with_explanation(diagnosis, *reports, *faults, decisive(at_ns, f"{self._node} {action}", kind))
 
     def _end(self) -> tuple[int, int]:
         epoch, _, last, _ = self._ranges[-1]
         return epoch, last
 
-    def _cut(self, first: int) -> None:
+    def _truncate(self, first: int) -> None:
         """Forget all entries from `first` on."""
         while self._ranges and self._ranges[-1][2] >= first:
             epoch, begin, _, at_ns = self._ranges.pop()
@@ -197,14 +195,14 @@ class _DurableLog:
                 self._ranges.append((epoch, begin, first - 1, at_ns))
 
     def _may_forget(self, at_ns: int) -> bool:
-        """Return whether faults excuse the loss of durable entries."""
-        if self._struck(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
+        """Return whether faults permit the loss of durable entries."""
+        if self._faults_with(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
             return True
-        flips = self._struck(at_ns, (Effect.BIT_FLIPPED,))
-        return len(flips) > 1 or (bool(flips) and bool(self._struck(at_ns, (Effect.MEMORY_LOST,))))
+        flips = self._faults_with(at_ns, (Effect.BIT_FLIPPED,))
+        return len(flips) > 1 or (bool(flips) and bool(self._faults_with(at_ns, (Effect.MEMORY_LOST,))))
 
-    def _struck(self, at_ns: int, effects: Sequence[Effect]) -> list[Injection]:
-        """Return the faults with one of these effects that may have struck the node by this time."""
+    def _faults_with(self, at_ns: int, effects: Sequence[Effect]) -> list[Injection]:
+        """Return the injections with one of these effects that may have affected the node by `at_ns`."""
         by_ns = at_ns + self._facts.tolerance_ns
         return [each for each in self._injections if each.has_effect(*effects) and each.from_ns <= by_ns]
 
@@ -220,51 +218,56 @@ class Truncation(Checker):
     judges_reports = True
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Judge the run in O(events), plus one pass over the writes for each suspicious truncation."""
+        """Check the run in O(events), plus one pass over the writes for each suspicious truncation."""
         if not run.reports:
-            return not_applicable(self.name, "the system does not report what it cuts off its logs")
-        cuts = [event for event in run.events if isinstance(event, Truncated)]
-        if not cuts:
-            return not_applicable(self.name, "no node reported that it cut its log")
-        if all(cut.follows is None for cut in cuts):
+            return not_applicable(self.name, "the system does not report truncations of its logs")
+        truncations = [event for event in run.events if isinstance(event, Truncated)]
+        if not truncations:
+            return not_applicable(self.name, "no node reported that it truncated its log")
+        if all(truncation.follows is None for truncation in truncations):
             return not_applicable(
-                self.name, "nodes that cut their logs do not report which primary they follow"
+                self.name, "nodes that truncate their logs do not report which primary they follow"
             )
         facts = RunFacts(run)
-        findings = [finding for cut in cuts if (finding := _judged(facts, cut)) is not None]
+        findings = [
+            finding
+            for truncation in truncations
+            if (finding := _check_truncation(facts, truncation)) is not None
+        ]
         findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
         wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)
         summary = (
-            f"of {plural(len(cuts), 'truncation')}, {wrong or 'none'} removed what the current primary held"
+            f"of {plural(len(truncations), 'truncation')}, "
+            f"{wrong or 'none'} removed what the current primary held"
         )
         if unproved := len(findings) - wrong:
-            summary += f"; {unproved} undecided"
-        statistics = {"cuts": len(cuts), "wrong": wrong, "unproved": unproved}
+            summary += f"; {unproved} inconclusive"
+        statistics = {"cuts": len(truncations), "wrong": wrong, "unproved": unproved}
         return result_of(self.name, summary, findings[:EXPLANATIONS], statistics=statistics)
 
 
-def _judged(facts: RunFacts, cut: Truncated) -> Finding | None:
+def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
     """Return a finding if the truncation is wrong, or may be wrong."""
-    ledger, reach = facts.ledger, _reach(facts.lineage, cut)
-    last = cut.last if reach is None else min(cut.last, reach)
-    if last < cut.first:
+    ledger, reach = facts.ledger, _reach(facts.lineage, truncation)
+    last = truncation.last if reach is None else min(truncation.last, reach)
+    if last < truncation.first:
         return None
-    taken = (ledger.epoch == cut.epoch) & (ledger.offset >= cut.first) & (ledger.offset <= last)
-    acknowledged = ledger.acknowledged() & (ledger.return_ns <= cut.at_ns + facts.tolerance_ns)
-    certain = taken & acknowledged & (ledger.return_ns <= cut.at_ns - facts.tolerance_ns)
-    if cut.follows is not None and reach is not None and certain.any():
-        return _wrong(facts, cut, facts.lineage.elections[cut.follows], certain)
+    taken = (ledger.epoch == truncation.epoch) & (ledger.offset >= truncation.first) & (ledger.offset <= last)
+    acknowledged = ledger.acknowledged() & (ledger.return_ns <= truncation.at_ns + facts.tolerance_ns)
+    certain = taken & acknowledged & (ledger.return_ns <= truncation.at_ns - facts.tolerance_ns)
+    if truncation.follows is not None and reach is not None and certain.any():
+        return _wrong_truncation(facts, truncation, facts.lineage.elections[truncation.follows], certain)
     if not (acknowledged & (taken | (ledger.epoch < 0))).any():
         return None
     unknown = "the log of its primary" if reach is None else "whether the writes were acknowledged by then"
     return inconclusive_finding(
-        f"{cut.node} may have cut off acknowledged writes that its primary had",
-        f"{at(cut.at_ns)}: {_what(cut)}",
+        f"{truncation.node} may have truncated acknowledged writes that its primary had",
+        f"{at(truncation.at_ns)}: {_describe_truncation(truncation)}",
         f"not known: {unknown}",
     )
 
 
-def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Finding:
+def _wrong_truncation(facts: RunFacts, truncation: Truncated, primary: Elected, taken: Mask) -> Finding:
     write = next(facts.ledger.writes(taken))
     count = plural(facts.ledger.operations(taken), "acknowledged write")
     elected = f"{primary.node} became primary of epoch {primary.epoch}"
@@ -272,33 +275,41 @@ def _wrong(facts: RunFacts, cut: Truncated, primary: Elected, taken: Mask) -> Fi
     explanation = [
         (write.end_ns, f"{write.element} was acknowledged as offset {write.offset} of epoch {write.epoch}"),
         (primary.at_ns, elected + log if primary.log_epoch else elected),
-        (cut.at_ns, _what(cut)),
+        (truncation.at_ns, _describe_truncation(truncation)),
     ]
-    title = f"{cut.node} cut off {count} that its primary {primary.node} held"
-    faults = last_fault(facts.run.injections, [cut.node, write.node], cut.at_ns)
-    how = "installs a snapshot that lacks" if cut.by_snapshot else "deletes"
-    deletes = f"{cut.node} follows {primary.node} and {how} the write, which {primary.node} holds"
+    title = f"{truncation.node} truncated {count} that its primary {primary.node} held"
+    faults = last_fault(facts.run.injections, [truncation.node, write.node], truncation.at_ns)
+    how = "installs a snapshot that lacks" if truncation.by_snapshot else "deletes"
+    deletes = f"{truncation.node} follows {primary.node} and {how} the write, which {primary.node} holds"
     diagnosis = Diagnosis(
         clause="keep-shared-entries",
         title=title,
-        sentence=f"At {at(cut.at_ns)} {_what(cut)} to follow {primary.node}, "
+        sentence=f"At {at(truncation.at_ns)} {_describe_truncation(truncation)} to follow {primary.node}, "
         "although a node may delete only what its primary lacks.",
         operations=facts.ledger.id[taken].tolist(),
     )
-    diagnosis = with_explanation(diagnosis, *write_steps(facts, write), *faults, decisive(cut.at_ns, deletes))
+    diagnosis = with_explanation(
+        diagnosis, *write_steps(facts, write), *faults, decisive(truncation.at_ns, deletes)
+    )
     return violation(
         title, *(f"{at(at_ns)}: {what}" for at_ns, what in sorted(explanation)), diagnosis=diagnosis
     )
 
 
-def _what(cut: Truncated) -> str:
-    how = "installed a snapshot that lacked" if cut.by_snapshot else "cut off"
-    return f"{cut.node} {how} offsets {cut.first} to {cut.last} of epoch {cut.epoch}"
+def _describe_truncation(truncation: Truncated) -> str:
+    how = "installed a snapshot that lacked" if truncation.by_snapshot else "truncated"
+    return (
+        f"{truncation.node} {how} offsets {truncation.first} to {truncation.last} of epoch {truncation.epoch}"
+    )
 
 
-def _reach(lineage: Lineage, cut: Truncated) -> int | None:
+def _reach(lineage: Lineage, truncation: Truncated) -> int | None:
     """Return the last offset of the truncated epoch that the followed primary held, or None if unknown."""
     ambiguous = min((lineage.reliable_below, *(first.epoch for first, _ in lineage.rivals)))
-    if cut.follows is None or cut.follows not in lineage.elections or cut.follows >= ambiguous:
+    if (
+        truncation.follows is None
+        or truncation.follows not in lineage.elections
+        or truncation.follows >= ambiguous
+    ):
         return None
-    return lineage.reach(cut.follows, cut.epoch)
+    return lineage.reach(truncation.follows, truncation.epoch)

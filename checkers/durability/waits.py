@@ -1,13 +1,14 @@
-"""Measures which copies an acknowledgement waits for, in a run of the probe. Only `copies` accuses.
+"""Measures which copies the system waits for before it acknowledges a write.
 
-The probe stalls the flushes, or cuts the links, of one set of nodes at a time. Both are *stalls* here.
+This checker runs only in the probe and never reports a violation. Violations come from the checker `copies`. The
+probe stalls the flushes or blocks the links of one set of nodes at a time. This module calls both a *stall*.
 
-- A write *passes* if it is called and acknowledged within a stall. One such write shows that acknowledgements
-don't
-  wait for these nodes.
-- They *wait* if no write passes, in two stalls that each outlast a write's usual time several times over, and if
-  such a write is acknowledged afterwards. A write that is merely slow or refused shows nothing.
-- Anything else is not measured.
+- The system does not wait for a set of nodes if even one write is called and acknowledged during a stall.
+- The system waits for the set if no write is acknowledged during its stalls, at least two stalls last several
+times
+  as long as a typical write, and a delayed write is acknowledged afterward. A slow or refused write is no
+  evidence.
+- In any other case, there is no measurement.
 """
 
 from collections.abc import Iterator, Sequence
@@ -37,23 +38,23 @@ from harness.api import (
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 
 SLOWER = 3
-"""A stall must outlast the median time of a write this many times."""
+"""A stall must last at least this many times the median latency of a write."""
 
 STALLS = 2
-"""So many stalls must agree before acknowledgements count as waiting. The host may have frozen during one."""
+"""The number of stalls that must delay writes. One is not enough, because the host may have frozen during it."""
 
 
 class Waits(Checker):
-    """Measures which copies an acknowledgement waits for. The probe of `acked verify` asks for this checker."""
+    """Measures which copies an acknowledgement waits for. Only the probe of `acked verify` uses this checker."""
 
     name = "waits"
 
     def fits(self, run: RecordedRun) -> bool:
-        """Return False, because only the steps of the probe make a measurement."""
+        """Return False, so that the checker runs only when the probe requests it."""
         return False
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Return the measurement as a figure. It is inconclusive if it has missed a copy."""
+        """Return the measurement as a statistic. The result is inconclusive if a copy could not be measured."""
         found = measure(run)
         missed = (each for each in found.copies if each.state == "missed")
         findings = [
@@ -65,32 +66,34 @@ class Waits(Checker):
 
 
 class _StalledSet(Struct, frozen=True, kw_only=True):
-    """What the stalls of one set of nodes showed. With `short`, a write that passed had too few copies.
-
-    With `excused`, a write got through that does not count, because it was degraded or had another primary.
-    """
+    """The results of the stalls of one set of nodes."""
 
     copy: Copy
     nodes: frozenset[str]
     called: int
     passed: int
+    """The number of writes that were both called and acknowledged during a stall."""
     waits: bool
     short: bool
-    excused: bool
+    """Whether one of those writes had too few copies."""
+    ignored: bool
+    """Whether a write acknowledged during a stall was ignored because it was degraded or had another primary."""
 
 
 def measure(run: RecordedRun) -> Measurement:
-    """Return what the stalls of a run show, beside the guarantee."""
+    """Return, for each type of copy, what the contract guarantees and what the stalls measured."""
     facts = RunFacts(run)
     sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
-    for blank in _guarantees(run.contract, run.first_primary):
-        own = [each for each in sets if each.copy is blank.copy]
-        effect = Effect.NETWORK_CUT if blank.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
+    for unmeasured in _guarantees(run.contract, run.first_primary):
+        own = [each for each in sets if each.copy is unmeasured.copy]
+        effect = Effect.NETWORK_CUT if unmeasured.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
-            copies.append(replace(blank, state="impossible", evidence=why))
+            copies.append(replace(unmeasured, state="impossible", evidence=why))
         else:
-            found = (_of_primary if blank.copy is Copy.PRIMARY_DISK else _of_replicas)(blank, own)
-            copies.append(_judged(found, blank, own, run.contract.copies.required_nodes))
+            found = (_measure_primary if unmeasured.copy is Copy.PRIMARY_DISK else _measure_replicas)(
+                unmeasured, own
+            )
+            copies.append(_compare_with_guarantee(found, unmeasured, own, run.contract.copies.required_nodes))
     caveats = {
         evidence.stall.caveat for each in run.injections for evidence in each.injected if evidence.stall
     }
@@ -112,11 +115,11 @@ def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCop
             if (copy, contract.copies.replica_storage) == (Copy.REPLICA_DISK, Medium.MEMORY)
             else contract.copies.count - 1
         )
-        guarantee = _which(count, replicas, named) if count else "no"
+        guarantee = _describe_replicas(count, replicas, named) if count else "no"
         yield MeasuredCopy(copy=copy, nodes=replicas, guaranteed=count, guarantee=guarantee)
 
 
-def _which(count: int, replicas: int, named: Sequence[str]) -> str:
+def _describe_replicas(count: int, replicas: int, named: Sequence[str]) -> str:
     if count == replicas:
         return f"all {count}" if count > 1 else "the replica"
     return listed(named) if len(named) == count else f"any {count} of {replicas}"
@@ -125,16 +128,21 @@ def _which(count: int, replicas: int, named: Sequence[str]) -> str:
 def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
     ledger, short = facts.ledger, count_copies(facts).short
     acknowledged = ledger.acknowledged()
-    calm, stalls = acknowledged.copy(), dict[tuple[Copy, str | None], list[tuple[Injection, int, int]]]()
+    fault_free, stalls = (
+        acknowledged.copy(),
+        dict[tuple[Copy, str | None], list[tuple[Injection, int, int]]](),
+    )
     for injection in facts.run.injections:
-        calm &= (ledger.return_ns < injection.from_ns) | (ledger.call_ns > (injection.healing_ns or FOREVER))
+        fault_free &= (ledger.return_ns < injection.from_ns) | (
+            ledger.call_ns > (injection.healing_ns or FOREVER)
+        )
         if stall := _stall(injection):
             stalls.setdefault((stall[0], injection.aim), []).append((injection, *stall[1:]))
-    if not calm.any():
+    if not fault_free.any():
         return
-    long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[calm])
+    long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[fault_free])
     for (copy, _), alike in stalls.items():
-        called, passed, late, excused = (np.zeros_like(calm) for _ in range(4))
+        called, passed, late, ignored = (np.zeros_like(fault_free) for _ in range(4))
         long_stalls = 0
         for injection, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
@@ -142,7 +150,7 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
             through = ended & acknowledged & (short | _is_regular(facts, injection, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
             called, passed = called | within, passed | through
-            excused |= ended & acknowledged & ~through
+            ignored |= ended & acknowledged & ~through
             if waited.any() and not (ended & acknowledged).any():
                 late, long_stalls = late | (waited & acknowledged), long_stalls + 1
         yield _StalledSet(
@@ -152,7 +160,7 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
             passed=ledger.operations(passed),
             waits=bool(long_stalls >= STALLS and late.any() and not passed.any()),
             short=bool((passed & short).any()),
-            excused=bool(excused.any()),
+            ignored=bool(ignored.any()),
         )
 
 
@@ -167,48 +175,54 @@ def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
 
 
 def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
-    """Return the rows that neither another primary nor degraded operation may have let through a stall."""
+    """Return the rows whose acknowledgement cannot be explained by another primary or by degraded operation."""
     ledger = facts.ledger
     regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
 
-def _of_primary(blank: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """A second set adds the replicas without which a majority needs the primary."""
+def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
+    """Measure the primary's disk. A second set also stalls enough replicas that a majority needs the primary."""
     if sets and sets[-1].passed:
-        return _measured(blank, 0, "does NOT wait", sets[-1])
+        return _with_measurement(unmeasured, 0, "does NOT wait", sets[-1])
     if sets and sets[0].waits and len(sets[0].nodes) == 1:
-        return _measured(blank, 1, "waits", sets[0])
+        return _with_measurement(unmeasured, 1, "waits", sets[0])
     if sets and sets[0].passed and sets[-1].waits:
-        return _measured(blank, 1, "waits for that disk or one more replica's", sets[-1])
-    return blank
+        return _with_measurement(unmeasured, 1, "waits for that disk or one more replica's", sets[-1])
+    return unmeasured
 
 
-def _of_replicas(blank: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """Return the weakest rule that explains each replica alone, and the growing sets."""
-    replicas, passing = blank.nodes, [each for each in sets if each.passed]
+def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
+    """Measure the replicas, as the weakest rule that explains the stalls of single replicas and of larger sets."""
+    replicas, passing = unmeasured.nodes, [each for each in sets if each.passed]
     if passing and len(passing[-1].nodes) == replicas:
-        return _measured(blank, 0, f"does {'NOT' if blank.guaranteed else 'not'} wait", passing[-1])
+        return _with_measurement(
+            unmeasured, 0, f"does {'NOT' if unmeasured.guaranteed else 'not'} wait", passing[-1]
+        )
     others = [each for each in sets if not any(each.nodes <= wider.nodes for wider in passing)]
     waiting = [each for each in others if each.waits]
     decided = all(any(part.nodes <= each.nodes for part in waiting) for each in others)
     if not waiting or not decided or len(sets) < 2 * replicas - 1:
-        return blank
+        return unmeasured
     named = sorted({node for each in waiting if len(each.nodes) == 1 for node in each.nodes})
     beyond = next((each for each in waiting if each.nodes.isdisjoint(named)), None)
     count = replicas - len(beyond.nodes) + 1 if beyond else len(named)
-    return _measured(blank, count, f"waits for {_which(count, replicas, named)}", beyond or waiting[0])
+    return _with_measurement(
+        unmeasured, count, f"waits for {_describe_replicas(count, replicas, named)}", beyond or waiting[0]
+    )
 
 
-def _measured(blank: MeasuredCopy, count: int, behaviour: str, shown_by: _StalledSet) -> MeasuredCopy:
-    evidence = f"{shown_by.passed} of {shown_by.called} passed"
-    return replace(blank, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
-
-
-def _judged(
-    found: MeasuredCopy, blank: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
+def _with_measurement(
+    unmeasured: MeasuredCopy, count: int, behaviour: str, shown_by: _StalledSet
 ) -> MeasuredCopy:
-    """Call a guarantee broken only if `copies` proves it. A write may also be short of another copy than this."""
+    evidence = f"{shown_by.passed} of {shown_by.called} acknowledged"
+    return replace(unmeasured, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
+
+
+def _compare_with_guarantee(
+    found: MeasuredCopy, unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
+) -> MeasuredCopy:
+    """Mark the guarantee as broken only if the checker `copies` proves that this particular copy was missing."""
     fewer = found.measured is not None and found.measured < found.guaranteed
     spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.guaranteed
     for stalled in reversed(sets):
@@ -218,14 +232,18 @@ def _judged(
             and (len(stalled.nodes) > spare or stalled.nodes.intersection(members))
         ):
             if not fewer:
-                found = _measured(
-                    blank, found.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
+                found = _with_measurement(
+                    unmeasured, found.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
                 )
             return replace(found, state="broken")
-    if fewer or (found.measured is None and any(each.excused for each in sets)):
-        return replace(blank, evidence="writes passed, but perhaps after a timeout or a failover")
+    if fewer or (found.measured is None and any(each.ignored for each in sets)):
+        return replace(
+            unmeasured, evidence="writes were acknowledged, but perhaps after a timeout or a failover"
+        )
     if found.measured is None:
-        return replace(blank, evidence="too few writes waited through a stall and were then acknowledged")
+        return replace(
+            unmeasured, evidence="too few writes waited through a stall and were then acknowledged"
+        )
     return found
 
 

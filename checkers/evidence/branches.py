@@ -1,8 +1,8 @@
-"""Tells the transactions of the surviving history from those of the branches that a failover gave up.
+"""Finds the transactions that belong to a branch of the log that a failover discarded.
 
-After a permitted loss the log has branched. A read of the lost branch contradicts the later reads, although each
-branch may be well isolated. So isolation is judged on the surviving branch alone, which includes all that came
-before the fork. This hides no loss, because `durability` and `dirty-read` judge every write that is left out here.
+After a permitted loss, the log has two branches. A read of the discarded branch contradicts later reads, even if
+each branch is correctly isolated. Isolation is therefore checked only on the surviving branch, which includes
+everything before the fork. The checkers `durability` and `dirty-read` still check every write that is left out.
 """
 
 from msgspec import Struct
@@ -16,17 +16,16 @@ from harness.history.history import FAIL
 
 
 class LostBranches(Struct, frozen=True):
-    """The `ids` of the acknowledged operations whose answers need not fit the surviving history.
-
-    Each of the `orphans` is a transaction that survived, with a lost write that it had read.
-    """
+    """The operations that depend on a discarded branch of the log."""
 
     ids: frozenset[int] = frozenset()
+    """The acknowledged operations whose results need not be consistent with the surviving history."""
     orphans: tuple[tuple[Operation, LedgerRow], ...] = ()
+    """Each transaction that survived although it had read a lost write, together with that write."""
 
 
 def lost_branches(run: RecordedRun) -> LostBranches:
-    """Find the operations that wrote or read a lost element, or that a dropped log entry answered.
+    """Find the operations that wrote or read a lost element, or whose result came from a dropped log entry.
 
     An operation that only read surviving elements saw a state from before the fork, whichever node answered.
     """
@@ -51,8 +50,8 @@ def lost_branches(run: RecordedRun) -> LostBranches:
 def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
     """Return whether the answer may come from a log entry that the final primary lacks.
 
-    The elements alone don't show this: a client may have sent one write to the primaries of both branches. A
-    `get` has no entry. It fits the surviving history if it shows a prefix of the final list.
+    The elements alone do not show this, because a client may have sent one write to the primaries of both
+    branches. A `get` has no log entry. It belongs to the surviving history if it shows a prefix of the final list.
     """
     if operation.epoch is None or not facts.run.reports:
         return False

@@ -1,14 +1,11 @@
-"""Finds the nodes that held each write at its acknowledgement, and decides whether they were enough.
+"""Finds the nodes that had a copy of each write when it was acknowledged, and decides whether they were enough.
 
-At that moment a node's copy is on disk, in memory, absent or unknown. Reports show the copies that certainly
-existed. Reports, cut links, dead nodes and stalled flushes show those that did not. `checkers.durability.copies`
-gives the rules. Rows with the same states on all nodes share a pattern, and the contract is consulted once per
-pattern. So a million rows cost a few array operations per node.
+At the acknowledgement, a node's copy is on disk, in memory, absent or unknown. Node events show which copies
+certainly existed. Node events, partitions, crashes and flush stalls show which copies certainly did not exist.
+The rules are listed in `checkers.durability.copies`.
 
-Finds the nodes that a write may have reached, from the links and nodes that evidence proves cut or down.
-
-A write can travel over any path of open links, also through a witness. It can't travel through a client. A cut in
-one direction stops only that direction. The injections divide the run into *stretches*, in which nothing changes.
+A write can travel over any path of open links, including a path through a witness, but not through a client. A
+one-way partition blocks only that direction. `Reachability` computes the nodes that a write may have reached.
 """
 
 from bisect import bisect_right
@@ -30,22 +27,23 @@ from harness.api import CLIENTS, Contract, Effect, Link, Medium, Mode, RecordedR
 Nodes = frozenset[str]
 
 
-class _Stretch(Struct, frozen=True, kw_only=True):
-    """`closed` links are cut, or lead to a killed node. A paused node is `down`, but its sockets take data.
-
-    A fault is destroying the disks of the `wiped` nodes, and the memory of the `powerless` nodes.
-    """
+class _Interval(Struct, frozen=True, kw_only=True):
+    """The state of the network and the nodes during an interval in which no fault begins or ends."""
 
     closed: frozenset[Link]
+    """The links that are blocked or lead to a killed node. The sockets of a paused node still accept data."""
     down: Nodes
+    """The nodes that are killed or paused."""
     wiped: Nodes
+    """The nodes whose disks a fault is destroying."""
     powerless: Nodes
+    """The nodes whose memory contents a fault is destroying."""
 
 
 class Reach:
-    """The paths between the nodes of one run over time. Use `run.derived(Reach)`.
+    """Computes which nodes could reach each other at each time. Get an instance with `run.derived(Reachability)`.
 
-    Stretch i ends at `changes_ns[i]`.
+    Interval i ends at `changes_ns[i]`.
     """
 
     def __init__(self, run: RecordedRun) -> None:
@@ -60,30 +58,30 @@ class Reach:
         times = {at_ns for _, *during in proved for at_ns in during}
         times.update(at_ns for gone in destroyed for at_ns in (gone.from_ns, gone.until_ns + 1))
         self.changes_ns = sorted(times)
-        self._stretches = []
+        self._intervals = []
         for at_ns in (-1, *self.changes_ns):
             active = [each for each, from_ns, until_ns in proved if from_ns <= at_ns < until_ns]
             killed = {node for each in active if each.has_effect(Effect.KILLED) for node in each.targets}
             paused = {node for each in active if each.has_effect(Effect.PAUSED) for node in each.targets}
             closed = {link for each in active for link in cuts[each.id]}
             closed.update((source, node) for node in killed for source in self._machines)
-            struck = [gone for gone in destroyed if gone.from_ns <= at_ns <= gone.until_ns]
-            self._stretches.append(
-                _Stretch(
+            destroying = [gone for gone in destroyed if gone.from_ns <= at_ns <= gone.until_ns]
+            self._intervals.append(
+                _Interval(
                     closed=frozenset(closed),
                     down=frozenset(killed | paused),
-                    wiped=frozenset(gone.node for gone in struck if gone.disk),
-                    powerless=frozenset(gone.node for gone in struck),
+                    wiped=frozenset(gone.node for gone in destroying if gone.disk),
+                    powerless=frozenset(gone.node for gone in destroying),
                 )
             )
         self._between = cache(self._reached)
-        self._spread = cache(self._left)
+        self._spread = cache(self._remaining_holders)
 
     def reached(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
         """Return the nodes that may have stored by `until_ns` what `origin` received at `since_ns`.
 
-        The answer errs on the large side, so an accusation can rest on it: a link counts as open if it was open
-        at any moment, and a node counts as up if it was up at any moment.
+        The result may be too large but is never too small, so it is safe to base a violation on it. A link counts
+        as open if it was open at any moment, and a node counts as up if it was up at any moment.
         """
         return self._between(origin, self._index(since_ns), self._index(until_ns))
 
@@ -95,10 +93,10 @@ class Reach:
     def left(
         self, origin: str | None, since_ns: int, until_ns: int, *, without: Nodes = frozenset()
     ) -> Nodes:
-        """Return the nodes that may hold at `until_ns` what `origin` received at `since_ns`.
+        """Return the nodes that may still have a copy at `until_ns` of what `origin` received at `since_ns`.
 
-        Faults destroy copies, and nodes that are up pass theirs on. The nodes `without` never got a copy. None
-        stands for any origin.
+        Faults destroy copies, and running nodes replicate their copies. The nodes in `without` never received a
+        copy. An `origin` of None means any node.
         """
         return self._spread(origin, self._index(since_ns), self._index(until_ns), without)
 
@@ -106,17 +104,17 @@ class Reach:
         return bisect_right(self.changes_ns, at_ns)
 
     def _reached(self, origin: str, first: int, last: int) -> Nodes:
-        stretches = self._stretches[first : last + 1]
-        closed = frozenset.intersection(*(each.closed for each in stretches))
-        down = frozenset.intersection(*(each.down for each in stretches))
+        intervals = self._intervals[first : last + 1]
+        closed = frozenset.intersection(*(each.closed for each in intervals))
+        down = frozenset.intersection(*(each.down for each in intervals))
         return _descendants(frozenset({origin}) - down, self._machines - down, closed) & frozenset(
             self._contract.nodes
         )
 
-    def _left(self, origin: str | None, first: int, last: int, without: Nodes) -> Nodes:
+    def _remaining_holders(self, origin: str | None, first: int, last: int, without: Nodes) -> Nodes:
         data = frozenset(self._contract.nodes) - without
-        held = frozenset({origin}) if origin else data - self._stretches[first].down
-        for each in self._stretches[first : last + 1]:
+        held = frozenset({origin}) if origin else data - self._intervals[first].down
+        for each in self._intervals[first : last + 1]:
             gone = each.wiped
             if self._contract.copies.replica_storage is Medium.MEMORY and origin:
                 # Only the primary is certain to have flushed.
@@ -131,7 +129,7 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     """Return the sources, and the nodes to which a path of open links leads from them."""
     links = [link for link in permutations(nodes | sources, 2) if link not in closed]
     near = sources.union(to for origin, to in links if origin in sources)
-    if all(to in near for origin, to in links if origin in near):  # spares most runs a slow import
+    if all(to in near for origin, to in links if origin in near):  # Avoids a slow import in most runs.
         return near
     import networkx
 
@@ -140,23 +138,23 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
 
 
 Demand = tuple[frozenset[str], ...]
-"""For a degraded acknowledgement: sets of nodes, of which one set must hold the write besides the primary."""
+"""The in-sync sets of a degraded acknowledgement. The primary and all nodes of one set must have the write."""
 
 _DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
 
 
 class Holders(Struct, frozen=True, kw_only=True):
-    """The nodes that held a write at its acknowledgement. `demand` is empty unless the write was degraded.
-
-    No flush of the `unflushed` nodes could finish in time, so they had the write at most in memory.
-    """
+    """The nodes that had a copy of a write when it was acknowledged."""
 
     primary: str | None
     disk: frozenset[str]
     memory: frozenset[str]
     unknown: frozenset[str]
+    """The nodes that may or may not have had a copy."""
     unflushed: frozenset[str] = frozenset()
+    """The nodes whose flushes were stalled, so that they had the write at most in memory."""
     demand: Demand = ()
+    """Empty unless the acknowledgement was degraded."""
 
     @property
     def perhaps_disk(self) -> frozenset[str]:
@@ -164,11 +162,11 @@ class Holders(Struct, frozen=True, kw_only=True):
         return self.disk | (self.unknown - self.unflushed)
 
     def enough(self, contract: Contract) -> bool:
-        """Return whether the known copies keep the guarantee."""
+        """Return whether the known copies satisfy the guarantee."""
         return self.primary is not None and self._satisfies(contract, self.primary, frozenset())
 
     def perhaps_enough(self, contract: Contract) -> bool:
-        """Return whether the guarantee is kept if every `unknown` node held the write."""
+        """Return whether the guarantee is satisfied if every `unknown` node had the write."""
         primaries = contract.nodes if self.primary is None else (self.primary,)
         return any(self._satisfies(contract, primary, self.unknown) for primary in primaries)
 
@@ -181,27 +179,28 @@ class Holders(Struct, frozen=True, kw_only=True):
 
 
 class Copies(Struct, frozen=True, kw_only=True):
-    """Masks over the ledger that say which writes were acknowledged with too few copies.
-
-    `judged` rows are acknowledged and name their log entry. `untraced` rows are acknowledged and name none.
-    `short` rows certainly had too few copies, and `unproved` rows are judged and may have had enough.
-    """
+    """The copies of all acknowledged writes. Each array has one item for each row of the ledger."""
 
     judged: Mask
+    """The acknowledged rows whose reply gave an epoch and an offset."""
     untraced: Mask
+    """The other acknowledged rows."""
     short: Mask
+    """The rows that certainly had too few copies."""
     unproved: Mask
+    """The rows with an epoch and an offset that may or may not have had enough copies."""
     pattern: Ints
+    """An index into `patterns`. Rows with the same holders share a pattern, which is evaluated only once."""
     patterns: tuple[Holders, ...]
 
     def holders(self, row: int) -> Holders:
-        """Return the holders of an acknowledged row."""
+        """Return the nodes that had a copy of an acknowledged row."""
         holders: Holders = self.patterns[self.pattern[row]]
         return holders
 
 
 def count_copies(facts: RunFacts) -> Copies:
-    """Judge the copies of every acknowledged row of the ledger, once. O(n log n) in rows and reports."""
+    """Return the copies of every acknowledged write. The result is cached. O(n log n) in rows and node events."""
     return facts.run.derived(_copies)
 
 
@@ -238,14 +237,14 @@ def _copies(run: RecordedRun) -> Copies:
 def holder_sets(
     facts: RunFacts, node: str | None, call_ns: int, until_ns: int, *, degraded: bool
 ) -> tuple[tuple[str, Nodes], ...]:
-    """Return the smallest sets of nodes that a write could reach in time, and that would keep the guarantee.
+    """Return the smallest sets of nodes that a write could reach in time and that satisfy the guarantee.
 
-    Each set comes with its primary. That is `node`, unless it is unknown.
+    Each set is paired with its primary, which is `node` unless the primary is unknown.
     """
     contract, reach = facts.contract, facts.run.derived(Reach)
     copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
     found = []
-    for primary in _origins(facts, node, call_ns, until_ns):
+    for primary in _possible_origins(facts, node, call_ns, until_ns):
         certain = frozenset(() if contract.copies.any_majority and not degraded else (primary, *members))
         possible = reach.reached(primary, call_ns, until_ns)
         if certain <= possible:
@@ -254,8 +253,8 @@ def holder_sets(
     return tuple(found)
 
 
-def _origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
-    """Return the nodes at which a write may have begun. A promoted node may answer for an inherited one."""
+def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
+    """Return the nodes that may have received a write first. A promoted node may have inherited the write."""
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
         each.node == node and each.from_ns <= until_ns and each.until_ns >= call_ns for each in promotions
@@ -266,8 +265,9 @@ def _origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> 
 def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """Return the nodes that each row could reach before its reply, as codes and a table of sets.
 
-    Without reports a node counts only if it could also confirm its copy, because no primary may acknowledge a
-    write on a guess. If the write may have begun at several nodes, the node that is best for the system counts.
+    Without node events, a node counts only if its confirmation could also reach the primary, because a primary
+    must not acknowledge an unconfirmed copy. If several nodes may have received the write first, the choice that
+    is most favorable to the system is used.
     """
     ledger, reach = facts.ledger, facts.run.derived(Reach)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
@@ -279,7 +279,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     for index in first:
         write = ledger.write(int(rows[index]))
         unflushed = frozenset(node for node in held if held[node][index])
-        origins = _origins(facts, write.node, write.call_ns, write.end_ns)
+        origins = _possible_origins(facts, write.node, write.call_ns, write.end_ns)
         found = (within(origin, write.call_ns, write.end_ns) for origin in origins)
         own = {write.node} if write.node and len(origins) > 1 else set()
         table.append(max((nodes | own for nodes in found), key=partial(_rank, facts.contract, unflushed)))
@@ -287,7 +287,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
 
 
 def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, bool, int]:
-    """Rank the nodes that a write reached: they may keep the guarantee, or at least that of a degraded write."""
+    """Return a sort key that prefers nodes that satisfy the full guarantee, then that of a degraded write."""
     disks = nodes - unflushed
     enough = any(contract.enough(primary=node, on_disk=disks, in_memory=nodes) for node in disks)
     return enough, bool(disks), len(nodes)
@@ -322,7 +322,7 @@ def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
 
 
 def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Ints:
-    """Return when `node` first reported the entries of `rows`, sorted by entry, on `medium`."""
+    """Return when `node` first reported each row's entry on `medium`. `rows` must be in log order."""
     epochs, offsets = facts.ledger.epoch[rows], facts.ledger.offset[rows]
     first_ns = np.full(len(rows), NEVER, dtype=np.int64)
     for epoch in facts.reports.epochs(node, medium):
@@ -344,13 +344,13 @@ def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...
 
 
 def _only_primary(facts: RunFacts) -> str | None:
-    """Return the node that led throughout a run, by all samples. In a quorum, any node may answer a client."""
+    """Return the only node ever sampled as primary. Return None in quorum mode, where any node may answer."""
     leaders = {each.node for each in facts.run.statuses if each.role is Role.PRIMARY}
     return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 
 
 def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
-    """Return the demand of each row, as codes and a table of demands."""
+    """Return the in-sync sets that each row requires, as codes and a table of values."""
     codes = np.zeros(len(rows), dtype=np.int64)
     found: dict[Demand, int] = {(): 0}
     if facts.contract.copies.degrades_silently:

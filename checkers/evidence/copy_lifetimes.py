@@ -1,7 +1,8 @@
-"""Traces each copy of a log entry: which node stored it when, on which medium, and what destroyed it.
+"""Computes the lifetime of each copy of a log entry: when a node stored it, where, and what destroyed it.
 
-A copy exists from its node's report until a fault or a truncation destroys it. What the node says about its log
-after a restart changes nothing: the node still owes every flushed copy that no fault destroyed.
+A copy exists from the node event that announces it until a fault or a truncation destroys it. The log position
+that a node reports after a restart is ignored, because the node must keep every flushed copy that no fault
+destroyed.
 """
 
 import enum
@@ -22,25 +23,24 @@ class CopyLoss(enum.StrEnum):
 
     WIPED = "wiped"
     DAMAGED = "damaged"
-    """A fault outside every contract damaged the disk."""
+    """A fault damaged the disk in a way that no contract has to tolerate."""
     UNFLUSHED = "unflushed"
     """The node lost power while the copy was only in memory."""
     TRUNCATED = "truncated"
 
 
 class Copy(Struct, frozen=True, kw_only=True):
-    """One node's copy of an entry.
-
-    `disk_ns` is None if the copy never reached the disk. `lost_ns` is the earliest time at which the copy may have
-    been destroyed, and `injection` is the fault that destroyed it.
-    """
+    """One node's copy of a log entry."""
 
     node: str
     memory_ns: int
     disk_ns: int | None
+    """When the copy reached the disk, or None if it never did."""
     loss: CopyLoss | None = None
     lost_ns: int | None = None
+    """The earliest time at which the copy may have been destroyed."""
     injection: int | None = None
+    """The id of the injection that destroyed the copy."""
 
     def since_ns(self, medium: Medium) -> int | None:
         """Return when the copy reached `medium`. A copy on disk also counts as a copy in memory."""
@@ -52,7 +52,7 @@ class Copy(Struct, frozen=True, kw_only=True):
 
 
 class _Incident(Struct, frozen=True, kw_only=True):
-    """An event that hit offsets `first` to `last`, as far as the node had reported them by position `until`."""
+    """A truncation or fault that affects offsets `first` to `last`, if stored by the event at position `until`."""
 
     loss: CopyLoss
     from_ns: int
@@ -65,17 +65,17 @@ class _Incident(Struct, frozen=True, kw_only=True):
 def fates(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
     """Return the copies of each entry of `epoch` at `offsets` (sorted), by node and time.
 
-    O(incidents * (reports + offsets)) for each node.
+    The cost for each node is O(incidents * (node events + offsets)).
     """
     found: list[list[Copy]] = [[] for _ in range(len(offsets))]
     for node in facts.reports.nodes:
-        for index, copy in _of_node(facts, node, epoch, offsets):
+        for index, copy in _copies_on_node(facts, node, epoch, offsets):
             found[index].append(copy)
     return [tuple(copies) for copies in found]
 
 
-def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
-    """Yield the node's copies with the index of their offset, one stretch between incidents at a time."""
+def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
+    """Yield each of the node's copies, together with the index of its offset."""
     numbers = offsets.tolist()
     memory, disk = [NEVER] * len(numbers), [NEVER] * len(numbers)
     after = -1
@@ -104,27 +104,37 @@ def _of_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[
 
 
 def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
-    """Return what happened to a node's copies of `epoch`, in order.
+    """Return the truncations and faults that affect a node's copies of the entries of `epoch`, in order.
 
-    At equal positions a truncation precedes a fault. The truncation of another history's entry at the same offset
-    says nothing about these copies.
+    At equal positions, a truncation precedes a fault. A truncation of an entry that has the same offset but
+    belongs to another history does not affect these copies.
     """
     found = []
-    for position, cut in facts.reports.truncations(node):
-        reach = facts.lineage.reach(cut.epoch, epoch)
-        last = cut.last if reach is None else min(cut.last, reach)
+    for position, truncation in facts.reports.truncations(node):
+        reach = facts.lineage.reach(truncation.epoch, epoch)
+        last = truncation.last if reach is None else min(truncation.last, reach)
         found.append(
-            _Incident(loss=CopyLoss.TRUNCATED, from_ns=cut.at_ns, until=position, first=cut.first, last=last)
+            _Incident(
+                loss=CopyLoss.TRUNCATED,
+                from_ns=truncation.at_ns,
+                until=position,
+                first=truncation.first,
+                last=last,
+            )
         )
     found += [
         _Incident(
-            loss=CopyLoss.DAMAGED if gone.damage else CopyLoss.WIPED if gone.disk else CopyLoss.UNFLUSHED,
-            from_ns=gone.from_ns,
-            until=facts.reports.position(gone.until_ns),
-            injection=gone.injection,
+            loss=CopyLoss.DAMAGED
+            if destruction.damage
+            else CopyLoss.WIPED
+            if destruction.disk
+            else CopyLoss.UNFLUSHED,
+            from_ns=destruction.from_ns,
+            until=facts.reports.position(destruction.until_ns),
+            injection=destruction.injection,
         )
-        for gone in facts.destructions
-        if gone.node == node
+        for destruction in facts.destructions
+        if destruction.node == node
     ]
     return sorted(found, key=lambda incident: incident.until)
 
@@ -132,9 +142,9 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
 def _first_stored(
     facts: RunFacts, node: str, epoch: int, offsets: Ints, *, medium: Medium, within: tuple[int, int]
 ) -> list[int]:
-    """Return when the node first reported the entries, also as part of a later epoch that contains them.
+    """Return when the node first reported each entry, either in `epoch` or in a later epoch that contains it.
 
-    Only reports at the positions within[0] < position <= within[1] count.
+    Only node events at positions with within[0] < position <= within[1] are considered.
     """
     after, until = within
     first_ns = np.full(len(offsets), NEVER, dtype=np.int64)

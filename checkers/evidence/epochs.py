@@ -1,11 +1,11 @@
-"""The tree of epochs: which history each election continued, and which entries it dropped.
+"""Builds the tree of epochs, which shows the history that each election continued and the entries that it dropped.
 
-An epoch and an offset identify a log entry. A new primary whose log ends at (`log_epoch`, `log_offset`) continues
-that history up to this entry. Every follower truncates what the older epoch appended beyond it. So the elections
-alone determine which entries the surviving history must contain.
+An epoch (Raft's term) and an offset identify a log entry. A new primary whose log ends at (`log_epoch`,
+`log_offset`) continues that history, and every follower truncates the later entries of the older epoch. The
+elections alone therefore determine which entries the surviving history must contain.
 
-Epoch numbers grow, with one exception. A node that lost its disk has forgotten them. If an operator promotes that
-node, it asks no other node, and may reuse an old number. From then on the elections prove nothing.
+Epoch numbers increase, with one exception. If an operator promotes a node whose disk was destroyed, the node
+consults no other node and may reuse an old number. From then on, the elections cannot be used as evidence.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,24 +15,24 @@ from msgspec import Struct
 from harness.api import Elected, NodeEvent
 
 ENDLESS = (1 << 62) - 1
-"""The reach of an epoch into itself, which includes every entry that it appends."""
+"""An offset above all others. `Lineage.reach` returns it to mean that all entries of an epoch are included."""
 
 
 class Lineage(Struct, frozen=True, kw_only=True):
-    """The elections of a run: the first of each epoch, and the `last` that each node won.
-
-    `rivals` are pairs of primaries of the same epoch. `forgotten` are successive elections of one node in which
-    the epoch did not grow.
-    """
+    """The elections of a run, arranged as a tree of epochs."""
 
     elections: Mapping[int, Elected]
+    """The first election of each epoch."""
     last: Mapping[str, Elected]
+    """The last election that each node won."""
     rivals: tuple[tuple[Elected, Elected], ...] = ()
+    """Pairs of elections in which different nodes became primary of the same epoch."""
     forgotten: tuple[tuple[Elected, Elected], ...] = ()
+    """Pairs of successive elections of one node in which the epoch did not increase."""
 
     @classmethod
     def of(cls, events: Iterable[NodeEvent]) -> "Lineage":
-        """Build the tree from a run's events; the first primary reported for an epoch counts."""
+        """Build the tree from the node events of a run."""
         elections: dict[int, Elected] = {}
         last: dict[str, Elected] = {}
         rivals = []
@@ -76,7 +76,7 @@ class Lineage(Struct, frozen=True, kw_only=True):
 
     @property
     def reliable_below(self) -> int:
-        """The first epoch number that a node reused, or ENDLESS. Only lower numbers show the order of events."""
+        """The first epoch number that a node reused, or ENDLESS. Only lower epochs are reliably ordered."""
         return min((after.epoch for _, after in self.forgotten), default=ENDLESS)
 
     def drops(self, entry_epoch: int, offset: int) -> tuple[Elected, ...]:
@@ -90,8 +90,8 @@ class Lineage(Struct, frozen=True, kw_only=True):
     def dropped_by(self, final_primary_epoch: int, entry_epoch: int, offset: int) -> Elected | None:
         """Return the election that dropped the entry from the history of `final_primary_epoch`.
 
-        That is the final primary's first ancestor after the entry's epoch. The result is None if the surviving
-        history contains the entry, is older than the entry, or is unknown.
+        This is the election of the first ancestor of `final_primary_epoch` that is later than the entry's epoch.
+        The result is None if the surviving history contains the entry, is older than the entry, or is unknown.
         """
         if self.contains(final_primary_epoch, entry_epoch, offset) is not False:
             return None

@@ -1,4 +1,4 @@
-"""The facts of a run that several checkers need. Each index is built once, on first use."""
+"""Gives checkers access to the writes, elections, node events and faults of a run."""
 
 from bisect import bisect_right
 from functools import cached_property
@@ -23,20 +23,18 @@ from harness.api.system import MOST_ADVANCED
 
 
 class RunFacts:
-    """The writes, elections, reports and faults of one run.
-
-    `tolerance_ns` is the largest difference between two clocks of the run. At `forced_ns` an operator first
-    overrode the system's refusal to promote. From then on two primaries may answer, whatever their leases.
-    """
+    """The writes, elections, node events and faults of one run."""
 
     def __init__(self, run: RecordedRun) -> None:
         self.run = run
         self.contract = run.contract
         self.tolerance_ns = run.clock_error_ns
+        """The largest difference between two clocks of the run."""
         self.destructions = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
         self.lying_disks = lying_disks(run.injections)
         forced = (each.from_ns for each in run.injections if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
+        """When an operator first forced a promotion. From then on, two primaries may answer in spite of leases."""
         self.switchovers = [
             injection for injection in run.injections if injection.has_effect(Effect.SWITCHED_OVER)
         ]
@@ -62,9 +60,10 @@ class RunFacts:
 
     @cached_property
     def disturbed_ns(self) -> int:
-        """When the first fault began after which the system may have changed its primary or its sync set.
+        """The start of the first fault that may have made the system change its primary or its in-sync set.
 
-        A stall of flushes or a cut is no such fault, if it is alone and ends well within the system's timeouts.
+        A flush stall or a partition is ignored if it overlaps no other fault and is much shorter than the system's
+        timeouts.
         """
         injections = sorted(
             (each for each in self.run.injections if not each.idle), key=lambda each: each.from_ns
@@ -75,7 +74,7 @@ class RunFacts:
                 any(evidence.cut for evidence in injection.injected),
                 (end_ns - injection.from_ns) / 1e9,
             )
-            # TCP resends after 0.2 s and then doubles its pauses, so the silence outlasts a cut.
+            # TCP retransmits after 0.2 s and then doubles the interval, so traffic resumes later than the heal.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
             if (
                 not (cut or injection.flushes_stalled)
@@ -87,7 +86,7 @@ class RunFacts:
 
     @cached_property
     def lineage(self) -> Lineage:
-        """The elections."""
+        """The tree of epochs."""
         return self.run.derived(_lineage)
 
     @cached_property
@@ -100,8 +99,8 @@ class RunFacts:
     def may_forget(self, before: Elected, after: Elected) -> bool:
         """Return whether a node may have forgotten that it won `before` by the time it won `after`.
 
-        A lost disk is an excuse only if the election heard no other node, as after a promotion by an operator.
-        Other voters know the epoch themselves, so then only a lying disk is an excuse.
+        A destroyed disk permits this only if no other node took part in the election, as in a promotion by an
+        operator. Other voters know the epoch too, so with voters only a disk that faked its flushes permits it.
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
@@ -136,9 +135,10 @@ class RunFacts:
         return frozenset(self.contract.nodes) - perhaps_down(self.run.injections, promotion.from_ns)
 
     def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
-        """Return the first acknowledged write that was called after a time, and survived in the log of a key.
+        """Return the first acknowledged write that was called after `after_ns` and survived in the log of `key`.
 
-        All keys share one log if the nodes state offsets. Otherwise each key may have a log of its own.
+        All keys share one log if the status of the nodes includes offsets. Otherwise each key may have its own
+        log.
         """
         logs = self.run.derived(_surviving_writes_by_log)
         calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
@@ -149,7 +149,8 @@ class RunFacts:
     def survived(self) -> Mask:
         """The rows whose element is present and whose log entry no election dropped.
 
-        An element can outlive its entry: a client that got no answer may have sent the write to two primaries.
+        An element can be present although its entry was dropped, if a client retried the write on a second
+        primary.
         """
         ledger, final_primary_epoch = self.ledger, self.final_primary_epoch
         epochs, ranks = np.unique(ledger.epoch, return_inverse=True)
@@ -163,28 +164,28 @@ class RunFacts:
 
     @cached_property
     def reports(self) -> ReportIndex:
-        """The nodes' reports."""
+        """The index of the node events."""
         return self.run.derived(_reports)
 
     def lied_to(self, *, since_ns: int, until_ns: int = FOREVER) -> frozenset[str]:
-        """Return the nodes whose disks may have lied about a flush and then lost the data in a power cut.
+        """Return the nodes whose disks may have faked a flush and then discarded the data in a power failure.
 
-        The data was written at `since_ns` or later, and the power was cut by `until_ns`.
+        Only data written at or after `since_ns`, and power failures up to `until_ns`, are considered.
         """
         return frozenset(
-            lie.node
-            for lie in self.lying_disks
+            lying_disk.node
+            for lying_disk in self.lying_disks
             for cut in self.destructions
-            if cut.node == lie.node
+            if cut.node == lying_disk.node
             and cut.power
-            and cut.from_ns <= min(lie.until_ns, until_ns)
-            and min(cut.until_ns, lie.until_ns) >= since_ns
-            and cut.until_ns >= lie.from_ns
+            and cut.from_ns <= min(lying_disk.until_ns, until_ns)
+            and min(cut.until_ns, lying_disk.until_ns) >= since_ns
+            and cut.until_ns >= lying_disk.from_ns
         )
 
     @property
     def primary_may_change(self) -> bool:
-        """Whether another primary took over. Without reports: whether a fault may have caused that."""
+        """Whether another primary took over or, without node events, whether a fault may have caused that."""
         if self.run.reports:
             return any(event.cause is not Cause.BOOTSTRAP for event in self.lineage.elections.values())
         return bool(active_injections(self.run.injections, since_ns=0))
@@ -198,14 +199,14 @@ class RunFacts:
     def why_not_linearizable(self) -> str:
         """Return why the primary's reads and writes need not be linearizable in this run, or "" if they must.
 
-        Each of these events may lose a write that a read has shown. A power cut alone must not, in any mode.
+        Each reason permits the loss of a write that a read has shown. A power failure alone never permits that.
         """
         if self.contract.primary_reads is not Reads.LINEARIZABLE:
             return "the contract does not guarantee linearizable reads"
         if self.operator_promoted:
             return "an operator promoted a node"
         if any(election.gave_up_on for election in self.lineage.elections.values()):
-            return "an election gave up on the last primary"
+            return "an election proceeded without the last primary"
         if any(each.disk for each in self.destructions) or self.lying_disks:
             return "copies were destroyed"
         return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
@@ -239,7 +240,7 @@ def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
 
 
 def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, Ints]]:
-    """Return the calls and the rows of the acknowledged writes that survived: by key, or all under None."""
+    """Return the call times and rows of the surviving acknowledged writes, by key (None if keys share a log)."""
     ledger = run.derived(_ledger)
     survived, found = ledger.acknowledged() & ledger.present, {}
     one_log = any(sample.offset is not None for sample in run.statuses)

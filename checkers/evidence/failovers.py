@@ -1,14 +1,14 @@
-"""Finds the failovers of a run, and decides which of them show what a failover costs.
+"""Finds the failovers of a run, and decides which of them tested whether acknowledged writes survive.
 
-A failover counts if all of this is true:
+A failover counts as such a test if all of these conditions are met:
 
-- The former primary acknowledged writes shortly before a fault took it down, or cut it off from its
-  successor or its clients. It may live on.
-- Another node took over before the former primary was back in its role. That may be as late as the recovery.
+- The former primary acknowledged writes shortly before a fault stopped it, or isolated it from its successor or
+  its clients.
+- Another node took over before the former primary resumed its role. This may happen as late as the final recovery.
 - The new primary acknowledged a write, and the final reads continue its history.
 
-Without such a failover, no number of faults shows what the system keeps when its primary dies. If the system
-reports its elections, they say who took over when. Otherwise the nodes' status and replies have to do.
+Failovers are taken from the elections that the nodes report. If the system reports none, they are inferred from
+status samples and from the replies to clients.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,12 +28,13 @@ SHORTLY_NS = 1_000_000_000
 
 
 class Takeover(Struct, frozen=True, kw_only=True):
-    """`successor` took over from `former` by `at_ns`. `inconclusive_finding` says why this failover does not count."""
+    """A failover in which `successor` had taken over from `former` by `at_ns`."""
 
     former: str
     successor: str
     at_ns: int
-    inconclusive_finding: str | None = None
+    why_inconclusive: str | None = None
+    """Why this failover does not count as a test, or None if it counts."""
 
     def __str__(self) -> str:
         return f"{self.successor} had taken over from {self.former} by {at(self.at_ns)}"
@@ -46,9 +47,9 @@ class _Term(Struct, frozen=True, kw_only=True):
     at_ns: int
     election: Elected | None = None
     vacant_ns: int | None = None
-    """If samples show the term: when the former primary last claimed its role."""
+    """The time of the last status sample that showed the former primary in its role, if samples were used."""
     followed: bool = False
-    """The node was a replica since its last term, so it did not simply continue its own history."""
+    """Whether the node has been a replica since its last term, and so did not just continue its own history."""
 
 
 def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
@@ -57,19 +58,19 @@ def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
         return ()
     facts = RunFacts(run)
     if run.reports:
-        return _between(facts, _elected(facts))
+        return _failovers_between(facts, _terms_by_elections(facts))
     if any(injection.has_effect(Effect.FAILED_OVER) for injection in run.injections):
         return tuple(_behind_endpoints(facts))
     if any(sample.role is Role.PRIMARY for sample in run.statuses):
-        return _between(facts, _by_samples(run, run.final_primary))
-    found = _between(facts, _by_status(run, run.final_primary))
-    if any(each.inconclusive_finding is None for each in found):
+        return _failovers_between(facts, _terms_by_samples(run, run.final_primary))
+    found = _failovers_between(facts, _terms_by_status(run, run.final_primary))
+    if any(each.why_inconclusive is None for each in found):
         return found
-    return _between(facts, _by_replies(facts, run.final_primary))
+    return _failovers_between(facts, _terms_by_replies(facts, run.final_primary))
 
 
 def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
-    """Yield the failovers that a fault proved behind an endpoint, where the node's name stays the same."""
+    """Yield the proven failovers behind an endpoint, which change the server but not the name of the node."""
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     for injection in facts.run.injections:
         if (
@@ -82,30 +83,28 @@ def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
                 former=f"the server behind {', '.join(injection.targets)}",
                 successor="another server",
                 at_ns=injection.healing_ns,
-                inconclusive_finding=None
-                if busy
-                else "no write was acknowledged around the start of the fault",
+                why_inconclusive=None if busy else "no write was acknowledged around the start of the fault",
             )
 
 
-def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
+def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
     found: list[Takeover] = []
     resumed, until_ns = None, FOREVER
     for former, term in reversed(list(pairwise(terms))):
         if former.node == term.node:
             continue
         if resumed is None:
-            inconclusive_finding = _doubt(facts, former, term, until_ns)
+            why_inconclusive = _why_not_a_test(facts, former, term, until_ns)
             found.append(
                 Takeover(
                     former=former.node,
                     successor=term.node,
                     at_ns=term.at_ns,
-                    inconclusive_finding=inconclusive_finding,
+                    why_inconclusive=why_inconclusive,
                 )
             )
-            if inconclusive_finding is not None and not term.followed:
-                # It may have kept its data, so the failovers since its last term show nothing.
+            if why_inconclusive is not None and not term.followed:
+                # The node may have kept its own data, so the failovers since its last term tested nothing.
                 resumed = term.node
         elif former.node == resumed and facts.run.statuses:
             resumed = None
@@ -113,7 +112,7 @@ def _between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeover, ...]:
     return tuple(reversed(found))
 
 
-def _elected(facts: RunFacts) -> Iterator[_Term]:
+def _terms_by_elections(facts: RunFacts) -> Iterator[_Term]:
     """Yield the terms of the primaries whose entries make up the surviving history, by their elections."""
     if facts.final_primary_epoch is None:
         return
@@ -122,13 +121,13 @@ def _elected(facts: RunFacts) -> Iterator[_Term]:
             yield _Term(node=election.node, at_ns=election.at_ns, election=election, followed=True)
 
 
-def _by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
-    """Yield a term whenever another node starts to claim the role of the primary.
+def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
+    """Yield a term whenever the status samples show a new primary.
 
-    A deposed primary may go on claiming the role, or claim it again after a restart. Such a claim starts a term
-    only if it has a newer epoch, or if the current primary has given up the role.
+    A deposed primary may still report the primary role, or report it again after a restart. Such a sample starts a
+    term only if it has a newer epoch, or if the current primary has given up the role.
     """
-    *known, last = _by_status(run, final_primary)
+    *known, last = _terms_by_status(run, final_primary)
     claims = (StatusSample(at_ns=term.at_ns, node=term.node, role=Role.PRIMARY) for term in known)
     leader: StatusSample | None = None
     claiming: set[str] = set()
@@ -151,60 +150,66 @@ def _by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     yield _Term(node=final_primary, at_ns=last.at_ns, followed=final_primary not in claiming)
 
 
-def _by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
+def _terms_by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
     """Yield the primaries according to the nodes' status: at the start, when clients stopped, and in the end."""
     for node, at_ns in ((run.first_primary, 0), (run.last_primary, run.stopped_ns)):
         if node is not None:
             yield _Term(node=node, at_ns=at_ns)
-    yield _last(run, final_primary)
+    yield _final_term(run, final_primary)
 
 
-def _by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
+def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
     """Yield a term whenever another node starts to acknowledge writes, and then the final primary's term."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.node >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
     for row in rows[np.flatnonzero(np.diff(ledger.node[rows], prepend=-1))]:
         yield _Term(node=ledger.nodes[ledger.node[row]], at_ns=int(ledger.return_ns[row]))
-    yield _last(facts.run, final_primary)
+    yield _final_term(facts.run, final_primary)
 
 
-def _last(run: RecordedRun, final_primary: str) -> _Term:
-    """Return the final primary's term, which is only known from the last heal on."""
+def _final_term(run: RecordedRun, final_primary: str) -> _Term:
+    """Return the final primary's term, which is known to have begun only by the last heal."""
     healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
     return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
 
-def _doubt(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | None:
+def _why_not_a_test(facts: RunFacts, before: _Term, term: _Term, until_ns: int) -> str | None:
     """Return why a failover does not count, or None if it does. The new term lasted until `until_ns`."""
     injections, former = facts.run.injections, before.node
-    hits = [injection for injection in injections if _took_away(injection, former, term, facts.tolerance_ns)]
-    # Only a fault that began in the former primary's term, and can stop writes, excuses a time without writes.
+    causes = [
+        injection
+        for injection in injections
+        if _made_unavailable(injection, former, term, facts.tolerance_ns)
+    ]
+    # A period without writes is explained only by a fault that can stop writes and began in the former term.
     stopping = [each for each in injections if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
     own = [each for each in stopping if former in each.targets]
-    if not hits and active_injections(
+    if not causes and active_injections(
         facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns
     ):
         return f"{former} handed over to {term.node}, and had not failed"
-    if not (hits or _unheard(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
-        return f"nothing shows that {former} was away when {term.node} became the primary"
-    hits = hits or own
-    struck_ns = max((injection.from_ns for injection in hits), default=term.at_ns)
-    acting = active_injections(stopping, since_ns=struck_ns, until_ns=struck_ns)
-    first_ns = min((injection.from_ns for injection in acting), default=struck_ns)
+    if not (causes or _elected_without(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
+        return f"nothing shows that {former} was unavailable when {term.node} became the primary"
+    causes = causes or own
+    fault_ns = max((injection.from_ns for injection in causes), default=term.at_ns)
+    acting = active_injections(stopping, since_ns=fault_ns, until_ns=fault_ns)
+    first_ns = min((injection.from_ns for injection in acting), default=fault_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
-    if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= struck_ns)).any():
+    if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= fault_ns)).any():
         return f"nothing had been acknowledged in the last {SHORTLY_NS / 1e9:g} s before the fault"
-    if not _acknowledged(facts, former, term, until_ns):
+    if not _acknowledged_in_term(facts, former, term, until_ns):
         return f"{term.node} acknowledged nothing as the primary"
     return None
 
 
 def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Injection]) -> bool:
-    """Return whether the healed former primary could not resume: it was blank, or an operator had to step in."""
+    """Return whether the former primary could not resume, because it was wiped or an operator replaced it."""
     promoted = run.rescue is not None and term.node in run.rescue.targets
-    ousted = any(each.injection_proven and (promoted or each.has_effect(Effect.DISK_LOST)) for each in faults)
-    return ousted and term.at_ns >= run.stopped_ns
+    replaced = any(
+        each.injection_proven and (promoted or each.has_effect(Effect.DISK_LOST)) for each in faults
+    )
+    return replaced and term.at_ns >= run.stopped_ns
 
 
 def _may_stop(injection: Injection) -> bool:
@@ -213,11 +218,11 @@ def _may_stop(injection: Injection) -> bool:
     return not injection.idle and (injection.effects is None or not harmless.issuperset(injection.effects))
 
 
-def _took_away(injection: Injection, former: str, term: _Term, tolerance_ns: int) -> bool:
-    """Return whether an injection kept the former primary down or cut off as its role ended."""
+def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_ns: int) -> bool:
+    """Return whether an injection kept the former primary down or isolated when its term ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
     if term.vacant_ns is not None and injection.has_effect(Effect.NETWORK_CUT):
-        since_ns -= SHORTLY_NS  # a primary that is cut off claims its role until it hears of the election
+        since_ns -= SHORTLY_NS  # An isolated primary reports its role until it learns of the election.
     healing_ns = FOREVER if injection.healing_ns is None else injection.healing_ns
     if (
         injection.from_ns - tolerance_ns > term.at_ns
@@ -228,24 +233,24 @@ def _took_away(injection: Injection, former: str, term: _Term, tolerance_ns: int
     if injection.has_effect(Effect.KILLED, Effect.PAUSED):
         return former in injection.targets
     if term.election is None and term.vacant_ns is None:
-        return False  # replies don't show who leads, because both sides of a cut may answer
+        return False  # Replies do not identify the primary, because both sides of a partition may answer.
     if term.election is not None and former in term.election.heard:
         return False
     if links := [set(link) for evidence in injection.injected for link in evidence.cut]:
-        deserted = {former, CLIENTS} in links and {term.node, CLIENTS} not in links
-        return deserted or {former, term.node} in links
+        clients_moved = {former, CLIENTS} in links and {term.node, CLIENTS} not in links
+        return clients_moved or {former, term.node} in links
     return former in injection.targets and injection.has_effect(Effect.NETWORK_CUT, Effect.PARTLY_KILLED)
 
 
-def _unheard(election: Elected | None, node: str) -> bool:
+def _elected_without(election: Elected | None, node: str) -> bool:
     """Return whether a vote took place without the node."""
     return election is not None and election.cause is Cause.ELECTION and node not in election.heard
 
 
-def _acknowledged(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
+def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
     """Return whether a write was acknowledged in a term. The write after the last heal counts.
 
-    Many systems answer through any node, so only the answers of the former primary are left out.
+    Many systems accept writes on any node, so only acknowledgements by the former primary are ignored.
     """
     ledger, run = facts.ledger, facts.run
     if run.recovered and run.final_primary == term.node and until_ns == FOREVER:

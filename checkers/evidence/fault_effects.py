@@ -1,8 +1,8 @@
-"""What the faults of a run did to copies: wiped, damaged and lying disks, power cuts, and stopped nodes.
+"""Determines which disks and memory contents the faults of a run destroyed, and which nodes they stopped.
 
-An injection struck at some moment between `from_ns` and `injected_ns`. It may have destroyed any copy that was
-reported before `injected_ns`, and the copy may be missing from `from_ns` on. Both ends are kept, because every
-doubt must count in favour of the system.
+An injection takes effect at some moment between `from_ns` and `injected_ns`. It may have destroyed any copy that
+was reported before `injected_ns`, and the copy may be missing from `from_ns` on. Both times are kept so that the
+uncertainty never causes a false positive.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,31 +14,30 @@ from harness.api.injection import DAMAGE, UNSOUND_DISK
 
 FOREVER = (1 << 62) - 1
 
-_NOTICED_NS = 1_000_000_000
-"""After this time, the status of a primary shows that a member has left."""
+_STATUS_DELAY_NS = 1_000_000_000
+"""The time that it takes the status of a primary to show that a member has left."""
 
 
 class Destruction(Struct, frozen=True, kw_only=True):
-    """A node lost its memory, and with `disk` also its disk, at some moment in [`from_ns`, `until_ns`].
-
-    With `damage` the disk still exists, but its contents no longer count. With `power` the node lost power, which
-    exposes flushes that the disk only pretended.
-    """
+    """A fault destroyed the memory contents of a node at some moment in [`from_ns`, `until_ns`]."""
 
     node: str
     from_ns: int
     until_ns: int
     disk: bool
+    """Whether the disk was also destroyed or damaged."""
     injection: int
     damage: bool
+    """Whether the disk still exists but its contents cannot be trusted."""
     power: bool
+    """Whether the node lost power, which discards the data of faked flushes."""
 
 
 def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tuple[Destruction, ...]:
-    """Return the disk losses, disk damages and power cuts, by time. With `kills`, a kill destroys memory, too.
+    """Return the destroyed disks, damaged disks and power failures, by time. With `kills`, include kills as well.
 
-    An injection that failed half-way counts as having destroyed its target at any time until its heal. Such a run
-    is inconclusive anyway. Damage lasts until the heal, when a node that refuses to start gets a blank disk.
+    An injection that failed halfway may have destroyed its target at any time until it was healed. Such a run is
+    inconclusive anyway. Damage lasts until the heal, which gives a blank disk to a node that refuses to start.
     """
     found = [
         destruction
@@ -52,9 +51,9 @@ def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tup
 def _destruction(
     injection: Injection, node: str, injections: Sequence[Injection], *, kills: bool
 ) -> Destruction | None:
-    """Return what an injection destroyed on a node. A lie does no harm unless the power was cut meanwhile."""
+    """Return what an injection destroyed on a node. Faked flushes destroy nothing unless the power also failed."""
     damage = injection.has_effect(*DAMAGE) or (
-        injection.has_effect(Effect.FLUSHES_LIED) and _cut_during(injection, node, injections)
+        injection.has_effect(Effect.FLUSHES_LIED) and _lost_power_during(injection, node, injections)
     )
     killed = kills and injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
     killed = killed and not injection.has_effect(Effect.SHUT_DOWN)
@@ -72,7 +71,7 @@ def _destruction(
     )
 
 
-def _cut_during(lie: Injection, node: str, injections: Sequence[Injection]) -> bool:
+def _lost_power_during(lie: Injection, node: str, injections: Sequence[Injection]) -> bool:
     active = active_injections(injections, since_ns=lie.from_ns, until_ns=_first(lie.until_ns))
     return any(each.has_effect(Effect.MEMORY_LOST) and node in each.targets for each in active)
 
@@ -86,7 +85,7 @@ class LyingDisk(Struct, frozen=True, kw_only=True):
 
 
 def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
-    """Return when each disk lied. A lie ends with its fault."""
+    """Return the intervals in which each disk faked its flushes. An interval ends when the fault is healed."""
     return tuple(
         LyingDisk(node=node, from_ns=injection.from_ns, until_ns=_first(injection.until_ns))
         for injection in injections
@@ -96,23 +95,23 @@ def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
 
 
 def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
-    """Return the intervals in which the primary of a system with `quorum_shrinks` may rightly be the only member.
+    """Return the intervals in which a primary may legitimately be the only member, if `quorum_shrinks` is set.
 
-    An interval begins when a member may leave, or when an operator starts the cluster anew.
-    It ends once a primary says that it is not alone. A kill or a cut begins none.
+    An interval begins when a member may leave the cluster, or when an operator bootstraps the cluster again. It
+    ends when a primary's status is no longer degraded. A kill or a partition does not begin an interval.
     """
     if not run.contract.copies.quorum_shrinks:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
-    # A server leaves before it aborts.
-    leaving = [(each.at_ns - _NOTICED_NS, each.at_ns) for each in run.unexpected_exits]
+    # A server leaves the cluster before it aborts.
+    leaving = [(each.at_ns - _STATUS_DELAY_NS, each.at_ns) for each in run.unexpected_exits]
     for each in run.injections:
         if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
             leaving.append((each.from_ns, _first(each.injected_ns)))
         elif each.has_effect(Effect.DISK_FAILED):
             leaving.append((each.from_ns, _first(each.until_ns)))
     return [
-        (from_ns, next((at_ns for at_ns in joined_ns if at_ns > left_ns + _NOTICED_NS), FOREVER))
+        (from_ns, next((at_ns for at_ns in joined_ns if at_ns > left_ns + _STATUS_DELAY_NS), FOREVER))
         for from_ns, left_ns in leaving
     ]
 
@@ -135,7 +134,7 @@ def perhaps_down(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
 
 
 def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
-    """Return the nodes that may have lost data in an interval: a process ended, or a disk failed."""
+    """Return the nodes that may have lost data in an interval because a process ended or a disk failed."""
     found = {
         unexpected_exit.node
         for unexpected_exit in run.unexpected_exits
@@ -164,7 +163,8 @@ def suspects(
     """Return the injections that may have caused the loss of a write that `node` acknowledged.
 
     The write was called at `since_ns`, and the next primary was elected at `until_ns`. The result is the
-    injections that hit the node in between, latest first. If none did, it is the latest injection on any node.
+    injections that targeted the node in between, latest first. If none did, it is the latest injection on any
+    node.
     """
     acted = [
         each

@@ -1,8 +1,8 @@
-"""Splits a run's operations by key, as input for the linearizability and isolation searches.
+"""Splits the operations of a run by key, as input for the linearizability and isolation checkers.
 
 The primary answers every `get` and performs every write. Reads of a named node may be stale, so they are left out.
-
-Connects operations with the writes that they wrongly show or lack, so that findings can be folded.
+This module also links the findings of those checkers to the writes involved, so that findings can be grouped by
+cause.
 """
 
 from collections import Counter
@@ -30,11 +30,11 @@ NODE_READS = frozenset({"peek", "get_within"})
 """Reads of a named node. They change nothing and may be stale."""
 
 BATCH = 20_000
-"""A batch of keys is full once they have this many operations."""
+"""A batch is yielded when its keys have at least this many operations in total."""
 
 
 class KeyAction(Struct, frozen=True, kw_only=True):
-    """One action on a key, named as models name it. `answer` counts only if the operation was acknowledged."""
+    """One action on a key. `f` is the model's name for it. `answer` is valid only if it was acknowledged."""
 
     f: str
     args: tuple[Any, ...]
@@ -58,7 +58,7 @@ class KeyAccess(Struct, frozen=True, kw_only=True):
 def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
     """Yield the operations that may have happened on each key, in the order of the history.
 
-    The keys come in batches, so that a long run is never in memory as records. Each key is in one batch.
+    The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
     """
     left = Counter(key for key, _ in _accesses(run))
     found: dict[str, list[KeyAccess]] = {}
@@ -127,44 +127,46 @@ def increments(operation: Operation) -> list[tuple[str, int]]:
 
 
 def why_not_ordered(run: RecordedRun) -> str:
-    """Return why no search for an order of the run's operations applies, or "" if one does."""
+    """Return why the run's operations need not be linearizable or cannot be checked, or "" if they can be."""
     if run.left_down:
         return NO_RECOVERY
-    if excused := RunFacts(run).why_not_linearizable():
-        return excused
+    if reason := RunFacts(run).why_not_linearizable():
+        return reason
     if "txn" in run.history.names and run.contract.reads.isolation != STRICTEST:
         return f"the transactions need only be {run.contract.reads.isolation}"
     return unknown_operations(run)
 
 
 def unknown_operations(run: RecordedRun) -> str:
-    """Return which of the run's operations no model knows, as a sentence, or "" if there are none."""
+    """Return a message that lists the operations for which there is no model, or "" if there are none."""
     unknown = run.history.others(*_MODEL_NAMES, *NODE_READS, "txn")
     return f"no model knows {names(unknown)}" if unknown else ""
 
 
 _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
-"""The checkers that name a wrong write or read. No valid order of operations can contain one."""
+"""The checkers that report an incorrect write or read. No valid order can contain such an operation."""
 
 
 def connected(run: RecordedRun, result: CheckResult) -> CheckResult:
-    """Let the findings of a search for an order follow from the wrong writes and reads that they contain."""
+    """Mark ordering violations as consequences of the incorrect writes and reads that they involve."""
     shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
     for key, old in shared.items():
-        shared[key] = replace(old, follows=(*_WRONG_DATA, *old.follows), through=_involved(run, old.through))
+        shared[key] = replace(
+            old, follows=(*_WRONG_DATA, *old.follows), through=_add_involved_writes(run, old.through)
+        )
     findings = (replace(each, diagnosis=shared.get(id(each.diagnosis), UNSET)) for each in result.findings)
     return replace(result, findings=tuple(findings))
 
 
-def _involved(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
-    """Extend each group of operation ids by the writes that its reads should not show, or should not lack."""
+def _add_involved_writes(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
+    """Add to each group of operation ids the writes that its reads wrongly show or wrongly omit."""
     facts = RunFacts(run)
     operations = run.history.with_ids(id_ for group in groups for id_ in group)
-    writes = {operation.id: tuple(_misread(facts, operation)) for operation in operations}
+    writes = {operation.id: tuple(_misread_writes(facts, operation)) for operation in operations}
     return [(*group, *(write for id_ in group for write in writes.get(id_, ()))) for group in groups]
 
 
-def _misread(facts: RunFacts, read: Operation) -> Iterator[int]:
+def _misread_writes(facts: RunFacts, read: Operation) -> Iterator[int]:
     if read.outcome is not Outcome.OK:
         return
     ledger, shown = facts.ledger, Counter(facts.run.workload.sees(read))

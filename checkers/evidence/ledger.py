@@ -1,8 +1,8 @@
-"""The writes of a run as columns, compared with the final primary's final state.
+"""Builds the ledger, a table of all writes of a run that shows which of them are in the final state.
 
-Durability is judged per element: who wrote it, what was the outcome, and is it in the final state? One pass over
-the history answers this for all elements. The ledger keeps about 80 bytes per element plus the final reads, so a
-million operations fit in a few hundred megabytes.
+An element is one value written to one key. The ledger has a row for each element, with the client that wrote it,
+the outcome, and whether the final primary has it. The table is stored as numpy columns of about 80 bytes per
+element, so a million operations fit in a few hundred megabytes, including the final reads.
 """
 
 from array import array
@@ -37,7 +37,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True):
 
     @property
     def element(self) -> str:
-        """The element as findings show it."""
+        """The element in the form `key=value`."""
         return f"{self.key}={self.value}"
 
     @property
@@ -54,7 +54,8 @@ class LedgerRow(Struct, frozen=True, kw_only=True):
 class Ledger(Struct, frozen=True, kw_only=True):
     """One row for each element that a client wrote or tried to write, in the order of the history.
 
-    The rows of one operation are adjacent. `key` and `node` index `keys` and `nodes`. -1 stands for None.
+    The rows of one operation are adjacent. The columns `key` and `node` are indexes into `keys` and `nodes`. A
+    missing value is stored as -1.
     """
 
     keys: tuple[str, ...]
@@ -68,14 +69,14 @@ class Ledger(Struct, frozen=True, kw_only=True):
     outcome: NDArray[np.int8]
     epoch: Ints
     replied_epoch: Ints
-    """The epoch that the reply named. `RunFacts.ledger` corrects only `epoch`."""
+    """The epoch given in the reply. Unlike `epoch`, it is not corrected by `RunFacts.ledger`."""
     offset: Ints
     node: Ints
     degraded: Mask
     present: Mask
-    """The final state contains the element."""
+    """Whether the final state contains the element."""
     covered: Mask
-    """The final reads include the element's key."""
+    """Whether the final reads include the element's key."""
     final_reads: tuple[Operation, ...]
     final: Mapping[str, tuple[int, ...]]
     unwritten: tuple[Element, ...]
@@ -104,7 +105,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
         return self.acknowledged() & self.covered & ~self.present
 
     def last_reads(self, keys: set[str]) -> dict[str, Operation]:
-        """Return the final read that counts for each key: the last one that the final primary answered."""
+        """Return, for each key, the last final read that the final primary answered."""
         return {key: read for read in self.final_reads for key in keys.intersection(read.args[0])}
 
     def offset_ranges(self, mask: Mask) -> dict[int, tuple[int, int]]:
@@ -190,7 +191,7 @@ def appended_keys(operation: Operation) -> tuple[str, ...]:
 def _compare(
     codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
 ) -> tuple[Mask, tuple[Element, ...]]:
-    """Return which written elements the final state contains, and which other elements. O(n log n)."""
+    """Return a mask of the written elements in the final state, and the final elements that nobody wrote."""
     shown_key, shown_value = array("q"), array("q")
     label = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
     for code, name in label.items():

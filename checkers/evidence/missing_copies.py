@@ -21,8 +21,9 @@ DISK_ERROR = "after-a-disk-error"
 def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
     """Group the ledger's rows with too few copies, and yield each group with its diagnosis.
 
-    If all rows were acknowledged in one special situation, that situation is the cause. Otherwise a primary that
-    does not wait for its own disk is one cause, and a missing copy on a replica is another.
+    If all rows were acknowledged in one special situation, such as after a disk error, that situation is the
+    cause. Otherwise, rows that lack the primary's own copy and rows that lack a replica's copy form separate
+    groups.
     """
     if not copies.short.any():
         return
@@ -72,7 +73,7 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
             yield ExplanationStep(event.at_ns, f"{event.node} steps down", "after-stepping-down"), since
         elif isinstance(event, Degraded):
             end_ns = next((each.at_ns for each in changes[place + 1 :] if each.node == event.node), FOREVER)
-            rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} goes on with fewer copies"
+            rows, text = since & (ledger.call_ns <= end_ns), f"{event.node} continues with fewer copies"
             if facts.contract.copies.degrades:
                 yield ExplanationStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
@@ -92,7 +93,7 @@ def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
 
 
 def _example(facts: RunFacts, mask: Mask) -> int:
-    """Return the row to tell. Degraded operation is a part of the cause only if all rows were degraded."""
+    """Return the row to use as the example. A degraded row is chosen only if all rows are degraded."""
     full = mask & ~facts.ledger.degraded
     return int((full if full.any() else mask).argmax())
 
@@ -110,7 +111,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
     elif holders.primary not in holders.perhaps_disk:
         kind, state = "primary-not-flushed", "before the write was on its own disk"
-    elif holders.unknown:  # these nodes may have had a copy, so "only" would claim too much
+    elif holders.unknown:  # These nodes may have had a copy, so the message must not use "only".
         on_disk = contract.copies.replica_storage is Medium.DISK
         lacking = set(contract.nodes) - (
             holders.perhaps_disk if on_disk else holders.memory | holders.unknown
@@ -128,7 +129,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     ]
     acted = (each for each in facts.run.injections if each.injection_proven)
     faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
-    # A situation that a fault began replaces the step of that fault.
+    # If a fault began the situation, the step for the situation replaces the step for the fault.
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
@@ -151,7 +152,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     )
     if facts.run.reports or stalled:
         return diagnosis
-    # The explanation of a loss is more complete: it also has the writes from before the cut was proved.
+    # Defer to the finding about the loss, which also covers writes from before the partition was confirmed.
     had = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,

@@ -1,7 +1,7 @@
-"""The nodes' reports, indexed so that a million offsets can be looked up at once.
+"""Indexes the node events of a run, so that a million log offsets can be looked up at once.
 
-A node reports each step before it acts on it, and its reports arrive in order. So a copy that was reported late
-was made late. Once a later report of the same process has arrived, an unreported copy did not exist.
+A node emits an event before it acts on a step, and its events arrive in order. A copy that was reported late was
+therefore made late. If a later event of the same process has arrived, an unreported copy did not exist.
 """
 
 from array import array
@@ -19,9 +19,9 @@ NEVER = (1 << 62) - 1
 
 
 class ReportIndex:
-    """All reports of a run by node. `events` must be sorted by time.
+    """The node events of a run, indexed by node. `events` must be sorted by time.
 
-    The position of a report is its index among all; it orders reports of the same nanosecond, too.
+    The position of an event is its index in `events`. Positions also order events that have the same timestamp.
     """
 
     def __init__(self, events: Sequence[NodeEvent]) -> None:
@@ -55,11 +55,11 @@ class ReportIndex:
         return tuple(sorted(epoch for name, kind, epoch in self._stored if (name, kind) == (node, medium)))
 
     def position(self, time_ns: int) -> int:
-        """Return the position of the last report up to a time; -1 if there is none."""
+        """Return the position of the last event at or before `time_ns`, or -1 if there is none."""
         return bisect_right(self._all_ns, time_ns) - 1
 
     def truncations(self, node: str) -> tuple[tuple[int, Truncated], ...]:
-        """Return the node's truncations, each with the position of its report."""
+        """Return the node's truncations, each with its position."""
         return tuple(self._truncated.get(node, ()))
 
     def degraded_states(
@@ -78,7 +78,7 @@ class ReportIndex:
         return any(log[0].at_ns <= time_ns for log in self._degraded.values())
 
     def when_stored(self, node: str, medium: Medium, epoch: int | None, offset: int | None) -> int | None:
-        """Return when the node first reported one entry on `medium`; None if it did not. O(reports)."""
+        """Return when the node first reported an entry on `medium`, or None if it never did. O(events)."""
         if epoch is None or offset is None:
             return None
         stored = self._stored.get((node, medium, epoch), ())
@@ -87,10 +87,10 @@ class ReportIndex:
     def first_stored(
         self, node: str, medium: Medium, epoch: int, offsets: Ints, *, after: int = -1, until: int = NEVER
     ) -> Ints:
-        """Return when the node first reported each entry of `epoch` on `medium`; NEVER if it did not.
+        """Return when the node first reported each entry of `epoch` on `medium`, or NEVER if it never did.
 
-        `offsets` must be sorted. Only reports at the positions after < position <= until count. O(reports of
-        the epoch times log n, and the lengths of their ranges).
+        `offsets` must be sorted. Only events with after < position <= until are considered. Each event of the
+        epoch costs O(log n) plus the length of its range of offsets.
         """
         first_ns = np.full(len(offsets), NEVER, dtype=np.int64)
         log = node, medium, epoch
@@ -104,9 +104,9 @@ class ReportIndex:
         return first_ns
 
     def silent_since(self, node: str, times_ns: Ints) -> Mask:
-        """Return for each time whether the node's reports until then may be incomplete.
+        """Return, for each time, whether some of the node's events up to that time may be missing.
 
-        They are complete only if the same process reported something later.
+        The events are known to be complete only if the same process emitted a later event.
         """
         at_ns = np.array(self._times.get(node, ()), dtype=np.int64)
         broken = np.zeros(len(at_ns) + 1, dtype=np.bool_)

@@ -1,6 +1,6 @@
 """Computes the log position of a node at a given time from its node events.
 
-This module does not load numpy, because reading a scenario imports it.
+This module must not import numpy, because it is imported whenever a scenario is read.
 """
 
 from typing import NamedTuple
@@ -17,7 +17,7 @@ class Position(NamedTuple):
 
 
 def position_at(run: RecordedRun, node: str, time_ns: int) -> Position:
-    """Replay a node's reports up to a time. O(events)."""
+    """Return a node's log position at `time_ns`, by replaying its events. O(events)."""
     memory = disk = applied = 0
     for event in (each for each in run.events if each.node == node and each.at_ns <= time_ns):
         match event:

@@ -1,7 +1,7 @@
-"""Finds out who was the primary when, and whom operators promoted, from whatever the run has recorded.
+"""Determines which node was the primary at each time, and which nodes an operator promoted.
 
-A node that reports its elections gives exact times. Otherwise samples of the roles have to do. They come four
-times a second, so they are late, and they can miss a short term.
+Elections that the nodes report give exact times. Otherwise the roles come from status samples. Samples are taken
+four times a second, so they show a change late and can miss a short term.
 """
 
 from bisect import bisect_left, bisect_right
@@ -18,11 +18,11 @@ from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SAMPLE_NS = 250_000_000
-"""The time between two samples of a node. Its answer may also be this much later than the time of its sample."""
+"""The interval between two status samples of a node. A node's answer can be this much later than its timestamp."""
 
 
 class Term(Struct, frozen=True, kw_only=True):
-    """`node` was the primary of `epoch` at `first_ns` and at `last_ns`. Epoch 0 means that the system has none."""
+    """`node` was the primary of `epoch` at `first_ns` and at `last_ns`. `epoch` is 0 if the system has none."""
 
     node: str
     epoch: int
@@ -31,18 +31,17 @@ class Term(Struct, frozen=True, kw_only=True):
 
 
 class Promotion(Struct, frozen=True, kw_only=True):
-    """An operator promoted `node` between `from_ns` and `until_ns`, or tried to if that is not `shown`.
-
-    `compared` are the nodes whose logs the operator compared, to take the most advanced. `epoch` is None unless
-    the node stated its epoch before any crash.
-    """
+    """An operator's attempt to promote `node` between `from_ns` and `until_ns`."""
 
     node: str
     from_ns: int
     until_ns: int
     shown: bool = True
+    """Whether evidence shows that the promotion succeeded."""
     compared: frozenset[str] = frozenset()
+    """The nodes whose logs the operator compared in order to promote the most advanced node."""
     epoch: int | None = None
+    """The node's epoch after the promotion, or None if it was not sampled before the node next crashed."""
 
     def __str__(self) -> str:
         which = " as the most advanced node" * bool(self.compared)
@@ -50,14 +49,17 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class Terms:
-    """The terms of the primaries and the promotions of one run, by time. Use `run.derived(Terms)`.
+    """The terms of the primaries and the promotions of a run, by time. Get an instance with `run.derived(Terms)`.
 
-    `changes_ns` are the starts and ends of the promotions. At `degraded_ns` a sample first shows a degraded node.
+    `changes_ns` contains the start and end times of the promotions. `degraded_ns` is the time of the first status
+    sample that shows a degraded node.
     """
 
     def __init__(self, run: RecordedRun) -> None:
         facts = RunFacts(run)
-        self.terms = sorted((*_elected(facts), *_sampled(run)), key=lambda term: term.first_ns)
+        self.terms = sorted(
+            (*_terms_by_elections(facts), *_terms_by_samples(run)), key=lambda term: term.first_ns
+        )
         self.degraded_ns = min((each.at_ns for each in run.statuses if each.degraded), default=FOREVER)
         self._answers: dict[str, list[StatusSample]] = defaultdict(list)
         self._as_replica: dict[str, list[int]] = defaultdict(list)
@@ -71,17 +73,17 @@ class Terms:
         self.changes_ns = {at_ns for each in self.promotions for at_ns in (each.from_ns, each.until_ns + 1)}
 
     def at(self, node: str | None, at_ns: int) -> Term | None:
-        """Return the last term that a node had begun by a time. None stands for any node."""
+        """Return the last term that `node` had begun by `at_ns`. A `node` of None means any node."""
         begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
         return next((term for term in begun if node in (None, term.node)), None)
 
     def newest(self, at_ns: int) -> Term | None:
-        """Return the term with the highest epoch of those that had begun by a time. Of equals, the last."""
+        """Return the term with the highest epoch among those begun by `at_ns`. The latest term wins a tie."""
         begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
         return max(begun, key=attrgetter("epoch"), default=None)
 
     def serves(self, node: str, at_ns: int) -> bool:
-        """Return whether the first sample of a node after a time comes soon, and shows it as the primary."""
+        """Return whether a sample taken shortly after `at_ns` shows the node as the primary."""
         sample = self._next(node, at_ns)
         return sample is not None and sample.role is Role.PRIMARY and sample.at_ns <= at_ns + 2 * SAMPLE_NS
 
@@ -92,7 +94,7 @@ class Terms:
         return place < len(times) and times[place] <= until_ns
 
     def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
-        """Return whether a node had learned of a promotion by a time. Its epoch shows that, or else its role."""
+        """Return whether a node's epoch, or else its role, shows that it knew of a promotion by `by_ns`."""
         own = self._answers[node]
         before = bisect_right(own, by_ns, key=attrgetter("at_ns"))
         if node == promotion.node or promotion.epoch is None or not before:
@@ -102,14 +104,14 @@ class Terms:
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
     def outdated(self, node: str, term: Term, at_ns: int) -> bool:
-        """Return whether a former primary answered around a time, and had not yet heard of a later term."""
+        """Return whether a sample near `at_ns` shows a former primary that did not yet know of `term`."""
         sample = self._next(node, at_ns - SAMPLE_NS)
         if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
             return False
         return sample.epoch < term.epoch and self.at(node, at_ns) is not None
 
     def renewed(self, node: str, since_ns: int, until_ns: int) -> bool:
-        """Return whether a node left the role of the primary in the interval, or got it anew."""
+        """Return whether a node stepped down or became primary again during the interval."""
         return (
             self.stepped_down(node, since_ns, until_ns)
             or any(term.node == node and since_ns < term.first_ns <= until_ns for term in self.terms)
@@ -127,14 +129,14 @@ class Terms:
         return sample.epoch if sample and whole else None
 
 
-def _elected(facts: RunFacts) -> Iterator[Term]:
+def _terms_by_elections(facts: RunFacts) -> Iterator[Term]:
     for election in facts.lineage.elections.values():
         at_ns = 0 if election.cause is Cause.BOOTSTRAP else election.at_ns + facts.tolerance_ns
         yield Term(node=election.node, epoch=election.epoch, first_ns=at_ns, last_ns=at_ns)
 
 
-def _sampled(run: RecordedRun) -> Iterator[Term]:
-    """Yield a term for each series of samples in which a node claims the role. Silence does not end a series."""
+def _terms_by_samples(run: RecordedRun) -> Iterator[Term]:
+    """Yield a term for each series of samples that show a node as primary. Unanswered samples are ignored."""
     current: dict[str, Term] = {}
     for sample in run.statuses:
         term = current.get(sample.node)
@@ -152,7 +154,7 @@ def _sampled(run: RecordedRun) -> Iterator[Term]:
 
 
 def _promotions(facts: RunFacts) -> Iterator[Promotion]:
-    """Yield the promotions. A promotion ends when it is shown, however long its injection lasts."""
+    """Yield the promotions. A promotion ends when evidence confirms it, even if its injection lasts longer."""
     for injection in facts.promotions:
         until_ns = injection.injected_ns if injection.injection_proven else None
         for node in injection.targets:

@@ -1,8 +1,8 @@
-"""The writes that survive to the end of a run. Checkers of reads compare each read with these.
+"""Indexes the writes that survive to the end of a run, so that checkers can compare each read with them.
 
-Lost writes are left out, because `durability` and `dirty-read` judge them. If the contract lets a failover
-drop writes, a write may also disappear for a while, until its old holder is primary again. A read may miss such a
-write in an epoch whose election dropped it.
+Lost writes are left out, because the checkers `durability` and `dirty-read` handle them. If the contract lets a
+failover drop writes, a write can also disappear temporarily, until a node that has it becomes primary again. A
+read may miss such a write in an epoch whose election dropped it.
 """
 
 from bisect import bisect_left
@@ -38,7 +38,7 @@ from harness.history.history import FAIL, OK
 from harness.text import plural
 
 CACHED_KEYS = 256
-"""The number of keys whose writes are kept as records. Clients read the keys that they have written last."""
+"""The number of keys whose writes are cached. A small cache is enough, because clients read recent keys."""
 
 
 class SurvivingWrite(Struct, frozen=True, gc=False):
@@ -66,7 +66,7 @@ class KeyWrites(Struct, frozen=True):
 
 
 class SurvivingWrites:
-    """The surviving writes of a run. `of` returns those to one key, which it builds from the ledger."""
+    """The surviving writes of a run. `of(key)` returns the `KeyWrites` of one key."""
 
     def __init__(self, run: RecordedRun) -> None:
         self._facts = RunFacts(run)
@@ -84,7 +84,7 @@ class SurvivingWrites:
         return [write for write in due if write.value not in seen and not self._dropped(write, read.epoch)]
 
     def _dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
-        """Return whether the election of `epoch` (of any epoch, if None) was allowed to drop a write, and did."""
+        """Return whether the election of `epoch` (of any epoch, if None) dropped a write and was permitted to."""
         permitted = Permit.FAILOVER_SUFFIX in self._facts.contract.permits
         if not permitted or write.epoch is None or write.offset is None:
             return False
@@ -120,14 +120,14 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
 
 
 def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
-    """Return the result of a checker of reads if the run has no final state, and None otherwise."""
+    """Return the result that a checker of reads gives if the run has no final state. Otherwise return None."""
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
     return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
 
 
 def describe_miss(read: Operation, write: SurvivingWrite, *, role: str) -> tuple[str, ...]:
-    """Return the explanation of a read that missed a write. `role` says in which role the node answered."""
+    """Explain a read that missed a write. `role` describes how the node answered, such as "as the primary"."""
     age = seconds(read.call_ns - write.return_ns)
     return (
         f"{at(write.return_ns)}: {write} was acknowledged",
@@ -146,9 +146,9 @@ def miss_diagnosis(
     role: str,
     kind: str = "",
 ) -> Diagnosis:
-    """Diagnose reads that missed writes. `what` says what the reads did, and `role` how the first was answered.
+    """Diagnose reads that missed writes. `what` completes the title, and `role` is as in `describe_miss`.
 
-    The misses follow from another cause if a node never applied these writes, or acknowledged them too early.
+    The misses are grouped under another finding if a node never applied the writes or acknowledged them too early.
     """
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns

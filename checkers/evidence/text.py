@@ -1,7 +1,4 @@
-"""Formats times, nodes and offsets for findings.
-
-Words the steps that the short explanations of several checkers share.
-"""
+"""Formats times, nodes, offsets, faults and elections for the findings and explanations of all checkers."""
 
 import textwrap
 from collections import Counter, defaultdict
@@ -23,7 +20,7 @@ from harness.api import (
 )
 from harness.api.checker import in_order
 
-if TYPE_CHECKING:  # These load numpy, which reading a scenario must not do.
+if TYPE_CHECKING:  # These modules import numpy, which is too slow to load when a scenario is read.
     from checkers.evidence.facts import RunFacts
     from checkers.evidence.ledger import LedgerRow
 
@@ -35,7 +32,7 @@ NO_FINAL_STATE = "there is no final state to compare reads with"
 
 
 def at(time_ns: int) -> str:
-    """Return a time of a run as text: seconds since its origin."""
+    """Format a time as seconds since the start of the run."""
     return f"{time_ns / 1e9:.3f} s"
 
 
@@ -55,12 +52,12 @@ def listed(nodes: Collection[str]) -> str:
 
 
 def runs(entries: Iterable[tuple[int | None, int | None]]) -> str:
-    """Return log entries (epoch, offset) as text, neighbours joined: "epoch 2: 4-9, 11"."""
+    """Format (epoch, offset) pairs, with consecutive offsets joined into ranges: "epoch 2: 4-9, 11"."""
     offsets: dict[int, set[int]] = defaultdict(set)
     for epoch, offset in entries:
         if epoch is not None and offset is not None:
             offsets[epoch].add(offset)
-    return "; ".join(f"epoch {epoch}: {_joined(found)}" for epoch, found in sorted(offsets.items()))
+    return "; ".join(f"epoch {epoch}: {_format_ranges(found)}" for epoch, found in sorted(offsets.items()))
 
 
 def rest(verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | None]]) -> Finding:
@@ -70,7 +67,7 @@ def rest(verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | 
     return Finding(verdict=verdict, title=title, lines=(f"offsets of {offsets}",) if offsets else ())
 
 
-def _joined(offsets: Iterable[int]) -> str:
+def _format_ranges(offsets: Iterable[int]) -> str:
     spans: list[list[int]] = []
     for offset in sorted(offsets):
         if spans and spans[-1][1] == offset - 1:
@@ -97,9 +94,9 @@ _EFFECTS = {
     (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
     (Effect.SWITCHED_OVER,): ("a switchover to {} begins",) * 2,
 }
-"""The words for the first combination of effects that a fault has."""
+"""The singular and plural description of a fault. The first entry whose effects the fault has is used."""
 
-_PLAIN = (
+_SELF_EXPLANATORY = (
     Effect.KILLED,
     Effect.PINNED,
     Effect.PARTLY_KILLED,
@@ -107,48 +104,51 @@ _PLAIN = (
     Effect.PROMOTED,
     Effect.SWITCHED_OVER,
 )
-"""A step need not name a fault with one of these effects, because its words do."""
+"""The effects whose description already identifies the fault, so that a step need not add the fault's name."""
 
 LINKS = 3
 """A step lists at most this many groups of blocked links."""
 
 
 def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
-    """Return a diagnosis with the injections and the steps of an explanation. The steps get sorted by time."""
+    """Return the diagnosis with the given injections and explanation steps added, sorted by time."""
     steps = (fault_step(each) if isinstance(each, Injection) else each for each in explanation)
     injections = tuple(each.id for each in explanation if isinstance(each, Injection))
     return replace(diagnosis, steps=in_order(steps), injections=injections)
 
 
 def fault_step(injection: Injection) -> ExplanationStep:
-    """Return the start of a fault. The step names an effect only if evidence shows that the fault acted."""
+    """Return the step for the start of a fault. It describes an effect only if there is evidence of the effect."""
     said = dict.fromkeys(evidence.remark for evidence in injection.injected)
     remarks = ", ".join(filter(None, (*said, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not injection.injection_proven:
         seen = "has no effect" if injection.idle else "is tried, but no evidence shows that it acted"
         return ExplanationStep(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
-    if what := _blocked(injection) or _struck(injection):
-        text = what + f": {injection.fault}" * (not injection.has_effect(*_PLAIN)) + detail
+    if what := _describe_blocked_links(injection) or _describe_effects(injection):
+        text = what + f": {injection.fault}" * (not injection.has_effect(*_SELF_EXPLANATORY)) + detail
     else:
         text = f"{fault_name(injection)} begins{detail}"
     if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
-        text += f", by {at(injection.injected_ns)}"  # a crash at a step waits for that step
+        text += (
+            f", by {at(injection.injected_ns)}"  # A kill can be delayed until the node reaches a given step.
+        )
     return ExplanationStep(injection.from_ns, text)
 
 
-def _struck(injection: Injection) -> str:
-    """Say what a fault did to its targets, or return "" if its effects have no words."""
+def _describe_effects(injection: Injection) -> str:
+    """Describe what a fault did to its targets, or return "" if its effects have no description."""
     for effects, texts in _EFFECTS.items():
         if injection.targets and all(map(injection.has_effect, effects)):
             return texts[len(injection.targets) > 1].format(listed(injection.targets))
     return ""
 
 
-def _blocked(injection: Injection) -> str:
-    """Say which links the evidence shows as blocked, or return "".
+def _describe_blocked_links(injection: Injection) -> str:
+    """Describe the links that the evidence shows to be blocked, or return "" if there are none.
 
-    The targets don't tell. The target of a bridge, for instance, keeps all its links.
+    The links cannot be derived from the targets. For example, the target of a bridge partition keeps all its
+    links.
     """
     left = {link for evidence in injection.injected for link in evidence.cut}
     parts = []
@@ -169,7 +169,7 @@ def _blocked(injection: Injection) -> str:
 
 
 def fault_name(injection: Injection) -> str:
-    """Name a fault within a sentence."""
+    """Return a noun phrase for a fault, for use in a sentence."""
     if injection.has_effect(Effect.SWITCHED_OVER):
         return f"the switchover to {listed(injection.targets)}"
     if injection.has_effect(Effect.SHUT_DOWN):
@@ -180,24 +180,24 @@ def fault_name(injection: Injection) -> str:
 
 
 def last_fault(injections: Iterable[Injection], nodes: Collection[str | None], by_ns: int) -> list[Injection]:
-    """Return the last fault that had struck one of the nodes by a time, as a list that may be empty."""
-    struck = [
+    """Return a list with the last fault that took effect on one of the nodes by `by_ns`, or an empty list."""
+    injected = [
         each
         for each in injections
         if each.injection_proven and each.from_ns <= by_ns and any(n in nodes for n in each.targets)
     ]
-    return sorted(struck, key=lambda each: each.from_ns)[-1:]
+    return sorted(injected, key=lambda each: each.from_ns)[-1:]
 
 
 def becomes_primary(election: Elected) -> str:
-    """Say how a node became primary."""
+    """Describe how a node became primary."""
     if election.cause is Cause.ELECTION:
         return f"{election.node} becomes primary with the votes of {listed(election.heard)}"
     return f"{election.node} becomes primary" + " by an operator's order" * (election.cause is Cause.OPERATOR)
 
 
 def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:
-    """Return the call of a write, and what its client learned."""
+    """Return the explanation steps for the call of a write and for its outcome."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
     outcome = {

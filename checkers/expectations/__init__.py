@@ -1,1 +1,1 @@
-"""What a scenario may expect of a run, and the check of each expectation."""
+"""The expectations that a scenario can state about a run, and the functions that check them."""

@@ -1,4 +1,4 @@
-"""Expectations about failovers: that one happened, what it lost, and that the old primary was fenced."""
+"""Checks a scenario's expectations about failovers: that one happened, what was lost, and that fencing worked."""
 
 from itertools import pairwise
 
@@ -31,9 +31,10 @@ _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 def fenced(run: RecordedRun) -> Answer:
     """Check that no returning primary acknowledged a write that the surviving history lacks.
 
-    A primary that was paused or cut off may find confirmations in its sockets when it wakes. It may acknowledge
-    only what its successor holds. If one copy is enough, only the lease stops it. Then only writes called after
-    the election are violations, and the figure `residual_s` measures how late the other answers came.
+    A primary that was paused or isolated may find confirmations from replicas in its sockets when it resumes. It
+    may acknowledge only writes that its successor has. If the mode requires only one copy, nothing but the lease
+    stops the former primary, so only writes called after the election are violations. The statistic `residual_s`
+    is the time from the election to the last acknowledgement of a lost write.
     """
     facts = RunFacts(run)
     returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
@@ -68,7 +69,7 @@ def fenced(run: RecordedRun) -> Answer:
 
 
 def _came_back(facts: RunFacts, election: Elected) -> str | None:
-    """Return the former primary, if it was paused or cut off at an election and came back later."""
+    """Return the former primary if it was paused or isolated during an election and resumed later."""
     older = [past for epoch, past in facts.lineage.elections.items() if epoch < election.epoch]
     former = max(older, key=lambda past: past.epoch).node
     for injection in facts.run.injections:
@@ -98,7 +99,7 @@ def _takeovers(run: RecordedRun) -> list[Elected]:
 
 
 def failover(run: RecordedRun, *, expected: bool) -> Answer:
-    """Check that no other node took over or, if `expected`, that a failover happened which counts."""
+    """If `expected`, check that a failover tested the system. Otherwise check that no other node took over."""
     run = _before_final_cut(run) if run.final_cut_ns else run
     if expected:
         return _failover_shown(run)
@@ -114,7 +115,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
-    """Return the run until its final power cut. Any node may lead after that, and no client is there to notice."""
+    """Return the part of the run before the final power failure, after which any node may become primary."""
     cut_ns, history = run.final_cut_ns, run.history
     return replace(
         run,
@@ -131,10 +132,10 @@ def _before_final_cut(run: RecordedRun) -> RecordedRun:
 
 def _failover_shown(run: RecordedRun) -> Answer:
     seen = failovers(run)
-    if counted := [each for each in seen if each.inconclusive_finding is None]:
+    if counted := [each for each in seen if each.why_inconclusive is None]:
         return met(str(counted[-1]), failovers=len(counted))
     if seen:
-        return not_shown(f"{seen[-1]}, but {seen[-1].inconclusive_finding}")
+        return not_shown(f"{seen[-1]}, but {seen[-1].why_inconclusive}")
     if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
     return not_shown(

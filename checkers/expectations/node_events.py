@@ -1,6 +1,6 @@
-"""Expectations about node events: refused elections, truncations, and what a crash interrupted.
+"""Checks a scenario's expectations about node events: refused elections, truncations and interrupted work.
 
-Unlike `checkers.expectations.failovers`, this module does not load numpy, so the table imports it directly.
+This module does not import numpy, so `checkers.expectations.table` can import it at the top level.
 """
 
 from collections.abc import Iterator
@@ -33,8 +33,8 @@ def truncated(run: RecordedRun) -> Answer:
     for event in run.events:
         if isinstance(event, Truncated):
             what = f"offsets {event.first} to {event.last} of epoch {event.epoch}"
-            return met(f"{event.node} cut {what} off its log at {at(event.at_ns)}")
-    return not_shown("no node reported that it cut its log")
+            return met(f"{event.node} truncated {what} from its log at {at(event.at_ns)}")
+    return not_shown("no node reported that it truncated its log")
 
 
 def unapplied(run: RecordedRun) -> Answer:
@@ -58,7 +58,7 @@ def unflushed(run: RecordedRun) -> Answer:
 
 
 def _crashes(run: RecordedRun, effect: Effect) -> Iterator[tuple[str, int, Position]]:
-    """Yield each node that a fault with this effect struck, with the time and the node's position."""
+    """Yield each target of a fault with this effect, with the time of the fault and the node's log position."""
     for injection in run.injections:
         if injection.has_effect(effect) and injection.injected_ns is not None:
             for node in injection.targets:

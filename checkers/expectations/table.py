@@ -1,9 +1,10 @@
-"""The built-in expectations, and the readers of their values. docs/reference/scenarios.md describes each.
+"""Lists the built-in expectations and parses their values. docs/reference/scenarios.md describes each one.
 
-A scenario exists to show something. If that does not happen, the run is inconclusive: for example, when a scenario
-provokes a loss and no write is lost. If a guarantee is broken, the run fails.
+An expectation states what must happen in a run of a scenario. If the expected event does not happen, for example
+if a scenario should provoke a loss and no write is lost, the run is inconclusive. If something happens that the
+expectation rules out, the run fails.
 
-Reading a scenario imports this module, so the import must not load numpy (see `harness.history.history`).
+This module must not import numpy, because it is imported whenever a scenario is read.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,20 +26,20 @@ _NOT_MET = (1, "expectation of the scenario is not met", "expectations of the sc
 
 
 def _one_of(*choices: str) -> Callable[[str, Any], str]:
-    """Return a reader of one of these words."""
+    """Return a parser that accepts only the given words."""
 
     def read(name: str, value: Any) -> str:
         if value not in choices:
-            raise SettingError(name, f"{name} does not know {value!r}", choices)
+            raise SettingError(name, f"{name} does not accept {value!r}", choices)
         return str(value)
 
     return read
 
 
 def _flag(name: str, value: Any) -> bool:
-    """Read yes or no, which YAML may already have turned into a truth value."""
+    """Parse "yes" or "no", which YAML may already have converted to a boolean."""
     if value not in (True, False, "yes", "no"):
-        raise SettingError(name, f"{name} does not know {value!r}", ("yes", "no"))
+        raise SettingError(name, f"{name} does not accept {value!r}", ("yes", "no"))
     return value in (True, "yes")
 
 
@@ -75,14 +76,14 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
     if choice == "none" and lost:
         seen += ", and none is expected"
         title = f"{lost_of(lost, acknowledged or 0)}, and the scenario expects no loss"
-        return _because(broken(seen), results, "durability", "loss", title)
+        return _group_under(broken(seen), results, "durability", "loss", title)
     if choice == "none" and looked_for != acknowledged:
         return not_shown(f"{seen}, but only {looked_for} of {acknowledged} were looked for")
     return met(seen)
 
 
-def _because(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
-    """Give the broken expectation `name` the explanation of the checker that saw the same, and fold it under that."""
+def _group_under(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
+    """Group the violated expectation `name` under the matching finding of `checker`, and copy its explanation."""
     for finding in (each for result in results if result.checker == checker for each in result.findings):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
@@ -92,20 +93,22 @@ def _because(answer: Answer, results: Results, checker: str, name: str, title: s
     return answer
 
 
-def _counted(
-    choice: str, run: RecordedRun, results: Results, *, what: str, checker: str, figure: str
+def _check_count(
+    choice: str, run: RecordedRun, results: Results, *, what: str, checker: str, statistic: str
 ) -> Answer:
-    """Answer `shown` and `none` from another checker's figure."""
-    count = _statistics(results, checker).get(figure)
+    """Evaluate an expectation of `shown` or `none` from a statistic of another checker."""
+    count = _statistics(results, checker).get(statistic)
     if count is None:
-        return not_shown(f"{figure} were not counted")
+        return not_shown(f"{statistic} were not counted")
     seen = plural(count, what)
     if choice == "shown":
         return met(seen) if count else not_shown(seen)
     if not count:
         return met(seen)
     answer = broken(f"{seen}, and none is expected")
-    return _because(answer, results, checker, figure, answer.seen) if checker == "dirty-read" else answer
+    return (
+        _group_under(answer, results, checker, statistic, answer.seen) if checker == "dirty-read" else answer
+    )
 
 
 def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
@@ -120,7 +123,7 @@ def _recovered(expected: bool, run: RecordedRun, results: Results) -> Answer:
     seen += f" after the last heal{helped}"
     if (run.recovered and not helped) is expected:
         return met(seen)
-    return _because(broken(seen), results, "liveness", "recovered", seen)
+    return _group_under(broken(seen), results, "liveness", "recovered", seen)
 
 
 _SHOWN, _SHOWN_OR_NONE = _one_of("shown"), _one_of("shown", "none")
@@ -153,7 +156,9 @@ EXPECTATIONS = {
     "suffix": _observed(_suffix),
     "degraded": Expectation(
         read=_SHOWN_OR_NONE,
-        answer=partial(_counted, what="degraded acknowledgement", checker="durability", figure="degraded"),
+        answer=partial(
+            _check_count, what="degraded acknowledgement", checker="durability", statistic="degraded"
+        ),
     ),
     "blocked": Expectation(read=_during, answer=partial(windows.writes_during, flow=False)),
     "flowing": Expectation(read=_during, answer=partial(windows.writes_during, flow=True)),
@@ -164,7 +169,7 @@ EXPECTATIONS = {
     "unflushed": _observed(node_events.unflushed),
     "dirty_reads": Expectation(
         read=_SHOWN_OR_NONE,
-        answer=partial(_counted, what="dirty read", checker="dirty-read", figure="dirty_reads"),
+        answer=partial(_check_count, what="dirty read", checker="dirty-read", statistic="dirty_reads"),
     ),
     "latency": Expectation(read=_ratio, answer=windows.latency),
     "fenced": _observed(_fenced),

@@ -1,4 +1,4 @@
-"""Expectations about writes during a fault: that they block, that they flow, and how long they take.
+"""Checks a scenario's expectations about writes during a fault: whether they block, and how long they take.
 
 A fault is certainly active from `injected_ns` to `healing_ns`. A write belongs to this window only if both its
 call and its return are inside.
@@ -16,11 +16,11 @@ from harness.api.checker import Results
 from harness.text import plural
 
 SAMPLES = 5
-"""The smallest number of acknowledged writes for a median."""
+"""The minimum number of acknowledged writes from which a median is computed."""
 
 
 GRACE_S = 0.25
-"""By default, `blocked` and `flowing` start to count this long after the fault struck."""
+"""By default, `blocked` and `flowing` ignore writes for this long after the fault takes effect."""
 
 
 _Injection = Annotated[str, Meta(min_length=1)]
@@ -28,7 +28,7 @@ _Size = Annotated[float, Meta(ge=0)]
 
 
 class During(Options, frozen=True):
-    """The value of `blocked` and `flowing`. `during` is an injection's name, or else a fault's."""
+    """The value of `blocked` and `flowing`. `during` is the name of an injection or, failing that, of a fault."""
 
     during: _Injection
     after_s: _Size = GRACE_S

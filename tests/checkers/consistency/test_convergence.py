@@ -123,7 +123,7 @@ def test_a_difference_only_in_writes_of_unknown_outcome_is_inconclusive():
     assert "by writes of unknown outcome only" in result_text(result)
 
 
-def test_a_write_of_unknown_outcome_excuses_no_other_difference():
+def test_a_write_of_unknown_outcome_hides_no_other_difference():
     script = mixed_script()
     script.op("append", "list-0", 3, at=5, outcome=Outcome.INFO)
     with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1, 3]}, "n3": SAME}, script=script)
@@ -182,6 +182,6 @@ def test_a_node_that_catches_up_may_show_only_an_earlier_state(key, value, verdi
     assert copied.verdict is Verdict.INCONCLUSIVE, "a node may show its old data while it fetches a copy"
 
 
-def test_the_lag_of_one_node_excuses_no_other():
+def test_the_lag_of_one_node_hides_no_difference_on_another():
     script = with_final_reads({"n1": SAME, "n2": SAME | {"list-0": [1]}, "n3": SAME | {"list-0": []}})
     assert check(script, settled=None, catching_up={"n3": 1}).verdict is Verdict.FAILED

@@ -132,7 +132,7 @@ def test_a_surviving_primary_may_not_lose_a_value_that_it_showed():
         assert after_promotion(mode, shown_by="n1", final_primary="n1").statistics["forbidden"] == 1
 
 
-def test_promoting_the_current_primary_excuses_no_later_dirty_read():
+def test_promoting_the_current_primary_permits_no_later_dirty_read():
     for shown_by in ("n3", None):
         result = after_promotion(Mode.ASYNC, shown_by=shown_by, promotion="n1", final_primary="n1")
         assert result.statistics["forbidden"] == 1
@@ -190,7 +190,7 @@ def test_many_dirty_reads_are_counted():
     assert result.findings[-1].title == "8 more: read and then lost, permitted"
 
 
-def test_a_run_without_reads_is_not_judged():
+def test_a_run_without_reads_is_not_checked():
     script = Script(Mode.ASYNC)
     script.append(1, at=100)
     script.final("n1", {"list-0": [1]})

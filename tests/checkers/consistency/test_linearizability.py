@@ -64,7 +64,7 @@ def test_reads_during_an_append_may_first_miss_and_then_show_it():
     "f,args,shown",
     [("add", ("set-0", 4), [4]), ("put", ("put-0", 4), 4), ("cas", ("cas-0", None, 4), 4)],
 )
-def test_sets_and_registers_are_judged_too(f, args, shown):
+def test_sets_and_registers_are_checked_too(f, args, shown):
     for answer, verdict in ((shown, Verdict.PASSED), (None, Verdict.FAILED)):
         made = mixed_script(Mode.QUORUM)
         made.op(f, *args, at=1, value=True if f == "cas" else None)
@@ -123,7 +123,7 @@ def test_keys_that_no_model_knows_and_keys_that_nobody_read_are_left_out():
     assert result.verdict is Verdict.PASSED and "not applicable" in result.summary
 
 
-def test_an_operation_that_no_model_knows_stops_the_judging_unless_it_failed():
+def test_an_operation_that_no_model_knows_stops_the_check_unless_it_failed():
     for outcome, expected in ((Outcome.OK, Verdict.PASSED), (Outcome.FAIL, Verdict.FAILED)):
         made = stale()
         made.op("delete", "list-0", at=4, outcome=outcome)
@@ -139,13 +139,13 @@ def test_a_stale_read_is_a_violation_only_where_reads_must_be_linearizable():
     destroyed.injection("disk-loss", "n2", at=2, until=4)
     degraded.op("append", "list-0", 3, at=7, degraded=True)
     chosen.injection("promote", "n2", at=2, until=4)
-    for made, excuse in (
+    for made, reason in (
         (stale(Mode.ASYNC), "the contract does not guarantee linearizable reads"),
         (destroyed, "copies were destroyed"),
         (degraded, "there were degraded acknowledgements"),
         (chosen, "an operator promoted a node"),
     ):
-        assert check_linearizable(made).summary == f"not applicable: {excuse}"
+        assert check_linearizable(made).summary == f"not applicable: {reason}"
 
 
 @pytest.mark.parametrize("f", ["append", "add"])

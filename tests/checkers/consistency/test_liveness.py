@@ -1,4 +1,4 @@
-"""A cluster that can recover must; one that can't, or need not, is not blamed."""
+"""Staying down is a violation only for a cluster that can recover and is required to."""
 
 from itertools import combinations
 
@@ -35,7 +35,7 @@ def injection(number: int, fault: str, *targets: str, healed: bool = True) -> In
     )
 
 
-def judge(script, *, recovered, settled=False, final_primary=None, expected=True, **fields):
+def run_checker(script, *, recovered, settled=False, final_primary=None, expected=True, **fields):
     run = replace(
         script.run(final_primary), recovered=recovered, settled=settled, recovery_expected=expected, **fields
     )
@@ -49,13 +49,13 @@ def after(*injections, mode=Mode.QUORUM, nodes=("n1", "n2", "n3"), **settings):
 
 
 def test_a_cluster_that_recovers_passes():
-    result = judge(after(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n2")
+    result = run_checker(after(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n2")
     assert result.verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_cluster_that_stays_down_after_a_kill_is_a_violation(mode):
-    result = judge(after(injection(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
+    result = run_checker(after(injection(0, "kill", "n1", "n2", "n3"), mode=mode), recovered=False)
     assert result.verdict is Verdict.FAILED
     assert result.summary == "no write was acknowledged within 20 s after the faults were healed"
     assert result.findings[0].lines == ("kill of n1, n2, n3: healed",)
@@ -63,33 +63,33 @@ def test_a_cluster_that_stays_down_after_a_kill_is_a_violation(mode):
 
 def test_nodes_must_agree_in_the_end():
     script = after(injection(0, "partition", "n1"))
-    assert judge(script, recovered=True, final_primary="n1").verdict is Verdict.FAILED
+    assert run_checker(script, recovered=True, final_primary="n1").verdict is Verdict.FAILED
 
 
 def test_liveness_is_inconclusive_if_the_clients_table_is_gone():
-    result = judge(after(injection(0, "power-cut", "n1")), recovered=False, final_primary="n1")
+    result = run_checker(after(injection(0, "power-cut", "n1")), recovered=False, final_primary="n1")
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the table or key that clients write to is gone" in result.summary
 
 
 def test_liveness_is_inconclusive_if_writes_recovered_but_no_final_primary_is_known():
     script = after(injection(0, "partition", "n1"))
-    assert judge(script, recovered=True).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(script, recovered=True).verdict is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("fault", ["bit-rot", "lying-flush"])
 def test_a_node_may_refuse_a_damaged_disk_and_stay_behind(fault):
     script = after(injection(0, fault, "n2"))
-    assert judge(script, recovered=True, final_primary="n1").verdict is Verdict.PASSED
-    assert judge(script, recovered=False).verdict is Verdict.FAILED, "two of three are enough"
+    assert run_checker(script, recovered=True, final_primary="n1").verdict is Verdict.PASSED
+    assert run_checker(script, recovered=False).verdict is Verdict.FAILED, "two of three are enough"
 
 
 @pytest.mark.parametrize("mode", [Mode.SYNC, Mode.HYBRID])
 def test_without_a_member_of_the_sync_set_nothing_is_acknowledged(mode):
-    struck = after(injection(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
-    assert judge(struck, recovered=False).verdict is Verdict.PASSED
-    struck = after(injection(0, "kill", "n1"), mode=mode, nodes=FIVE)
-    assert judge(struck, recovered=False).verdict is Verdict.FAILED
+    faulted = after(injection(0, "lying-flush", "n1"), mode=mode, nodes=FIVE)
+    assert run_checker(faulted, recovered=False).verdict is Verdict.PASSED
+    faulted = after(injection(0, "kill", "n1"), mode=mode, nodes=FIVE)
+    assert run_checker(faulted, recovered=False).verdict is Verdict.FAILED
 
 
 def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
@@ -114,37 +114,39 @@ def test_a_process_that_somebody_else_may_have_killed_is_inconclusive():
         (74, ("disk-full",), Verdict.INCONCLUSIVE),
     ],
 )
-def test_in_a_simulation_a_process_that_exits_is_blamed_unless_a_fault_explains_it(status, faults, verdict):
+def test_in_a_simulation_a_process_that_exits_is_a_violation_unless_a_fault_explains_it(
+    status, faults, verdict
+):
     script = after(*(injection(number, fault, "n2") for number, fault in enumerate(faults)))
     unexpected_exit = UnexpectedExit(
         node="n2", process="store", at_ns=5, status=status, last_line="AssertionError"
     )
-    result = judge(
+    result = run_checker(
         script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,), strangers=False
     )
     assert result.verdict is verdict
     assert "not all nodes recovered: store on n2" in result.summary
     assert (
-        judge(script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,)).verdict
+        run_checker(script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,)).verdict
         is Verdict.INCONCLUSIVE
     )
 
 
-def test_a_process_that_exits_is_blamed_even_if_the_cluster_could_not_recover():
+def test_a_process_that_exits_is_a_violation_even_if_the_cluster_could_not_recover():
     unexpected_exit = UnexpectedExit(
         node="n2", process="store", at_ns=5, status=1, last_line="AssertionError"
     )
     script = after(injection(0, "kill", "n2"), failover=Failover.MANUAL)
     assert (
-        judge(script, recovered=False, unexpected_exits=(unexpected_exit,), strangers=False).verdict
+        run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,), strangers=False).verdict
         is Verdict.FAILED
     )
-    excused = judge(script, recovered=False, unexpected_exits=(unexpected_exit,))
-    assert excused.summary == "not expected to recover: only an operator makes a primary"
+    permitted = run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,))
+    assert permitted.summary == "not expected to recover: only an operator makes a primary"
 
 
 def test_liveness_is_inconclusive_if_recovery_was_not_tried():
-    assert judge(after(), recovered=None).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(after(), recovered=None).verdict is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize(
@@ -158,31 +160,34 @@ def test_liveness_is_inconclusive_if_recovery_was_not_tried():
         after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE),
     ],
 )
-def test_a_cluster_that_may_stay_down_is_excused(script):
+def test_a_cluster_that_may_stay_down_passes(script):
     script.events.append(WAITS)
-    result = judge(script, recovered=False)
+    result = run_checker(script, recovered=False)
     assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("not expected to recover: ")
 
 
 def test_a_cluster_may_stay_down_if_the_scenario_expects_no_recovery():
-    assert judge(after(injection(0, "kill", "n1")), recovered=False, expected=False).verdict is Verdict.PASSED
+    assert (
+        run_checker(after(injection(0, "kill", "n1")), recovered=False, expected=False).verdict
+        is Verdict.PASSED
+    )
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
 def test_any_two_of_five_disks_may_be_lost_and_no_third(mode):
     for lost in combinations(FIVE, 2):
         script = after(injection(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
-        assert judge(script, recovered=False).verdict is Verdict.FAILED
+        assert run_checker(script, recovered=False).verdict is Verdict.FAILED
     for lost in combinations(FIVE, 3):
         script = after(injection(0, "disk-loss", *lost), mode=mode, nodes=FIVE)
         script.events.append(WAITS)
-        assert judge(script, recovered=False).verdict is Verdict.PASSED
+        assert run_checker(script, recovered=False).verdict is Verdict.PASSED
 
 
 def test_semi_sync_may_lose_as_many_disks_as_replicas_confirm():
     script = after(injection(0, "disk-loss", "n1", "n2"), mode=Mode.SEMI_SYNC, nodes=FIVE, k=2)
-    assert judge(script, recovered=False).verdict is Verdict.FAILED
+    assert run_checker(script, recovered=False).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
@@ -203,18 +208,18 @@ def test_after_power_cuts_a_cluster_may_wait_for_a_last_primary_whose_disk_is_lo
         if targets:
             script.injections.append(injection(number, fault, *targets))
     script.events.append(WAITS)
-    assert judge(script, recovered=False).verdict is verdict
+    assert run_checker(script, recovered=False).verdict is verdict
     # Nobody need know of a primary that crashed before its first entry.
     script.elected("n3" if wiped == ("n1",) else "n1", 2, at=0)
-    assert judge(script, recovered=False).verdict is verdict
+    assert run_checker(script, recovered=False).verdict is verdict
 
 
 def test_a_cluster_must_end_its_degrading():
     script = after(injection(0, "kill", "n2"), mode=Mode.SYNC, degrades=True)
     came_back = {"recovered": True, "settled": True, "final_primary": "n1"}
-    assert judge(script, **came_back, protected=True).verdict is Verdict.PASSED
-    assert judge(script, **came_back, protected=None).verdict is Verdict.PASSED
-    result = judge(script, **came_back, protected=False, recovery_s=7)
+    assert run_checker(script, **came_back, protected=True).verdict is Verdict.PASSED
+    assert run_checker(script, **came_back, protected=None).verdict is Verdict.PASSED
+    result = run_checker(script, **came_back, protected=False, recovery_s=7)
     assert result.verdict is Verdict.FAILED
     assert (
         result.summary
@@ -225,7 +230,7 @@ def test_a_cluster_must_end_its_degrading():
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot"])
 def test_a_cluster_with_a_lost_or_faulty_disk_may_stay_degraded(fault):
     script = after(injection(0, fault, "n2"), mode=Mode.SYNC, degrades=True)
-    result = judge(script, recovered=True, settled=True, final_primary="n1", protected=False)
+    result = run_checker(script, recovered=True, settled=True, final_primary="n1", protected=False)
     assert result.verdict is Verdict.PASSED
 
 
@@ -243,7 +248,7 @@ TWO_DISKS = (injection(0, "disk-loss", "n1"), injection(1, "disk-loss", "n2"))
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
-    result = judge(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, final_primary="n3")
+    result = run_checker(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
     assert result.summary == (
         "too few members are sure to have kept their disks: faults struck those of n1, n2; "
@@ -253,7 +258,7 @@ def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
 
 def test_under_manual_failover_an_operator_may_always_help():
     script = with_rescue(injection(0, "kill", "n1"), failover=Failover.MANUAL)
-    result = judge(script, recovered=True, settled=True, final_primary="n3")
+    result = run_checker(script, recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
     assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
 
@@ -263,11 +268,13 @@ def test_under_manual_failover_an_operator_may_always_help():
 )
 def test_no_run_passes_whose_operator_passed_over_a_silent_node_with_a_sound_disk(fault, verdict):
     script = with_rescue(injection(0, fault, "n1"), compared=("n2", "n3"), failover=Failover.MANUAL)
-    assert judge(script, recovered=True, settled=True, final_primary="n3").verdict is verdict
+    assert run_checker(script, recovered=True, settled=True, final_primary="n3").verdict is verdict
 
 
 def test_an_operator_does_not_hide_that_nobody_was_elected():
-    result = judge(with_rescue(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n3")
+    result = run_checker(
+        with_rescue(injection(0, "kill", "n1")), recovered=True, settled=True, final_primary="n3"
+    )
     assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged within 20 s" in result.summary
 
@@ -275,21 +282,24 @@ def test_an_operator_does_not_hide_that_nobody_was_elected():
 def test_an_operator_does_not_hide_that_no_node_reported_waiting():
     script = with_rescue(*TWO_DISKS)
     script.events.remove(WAITS)
-    result = judge(script, recovered=True, settled=True, final_primary="n3")
+    result = run_checker(script, recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.FAILED
-    assert result.summary.startswith("no node says that it waits")
+    assert result.summary.startswith("no node reports that it is waiting")
 
 
 def test_a_cluster_that_an_operator_fails_to_recover_is_inconclusive():
-    assert judge(with_rescue(*TWO_DISKS), recovered=False).verdict is Verdict.INCONCLUSIVE
-    assert judge(with_rescue(*TWO_DISKS), recovered=True, final_primary="n3").verdict is Verdict.INCONCLUSIVE
+    assert run_checker(with_rescue(*TWO_DISKS), recovered=False).verdict is Verdict.INCONCLUSIVE
+    assert (
+        run_checker(with_rescue(*TWO_DISKS), recovered=True, final_primary="n3").verdict
+        is Verdict.INCONCLUSIVE
+    )
 
 
 def test_a_node_with_a_new_disk_counts_again_once_it_reports_catching_up():
     script = after(*TWO_DISKS)
     script.events.append(WAITS)
-    assert judge(script, recovered=False, counted=("n3",)).verdict is Verdict.PASSED
-    result = judge(script, recovered=False, counted=("n1", "n3"))
+    assert run_checker(script, recovered=False, counted=("n3",)).verdict is Verdict.PASSED
+    result = run_checker(script, recovered=False, counted=("n1", "n3"))
     assert result.verdict is Verdict.FAILED
     assert "no write was acknowledged" in result.summary
 
@@ -301,28 +311,30 @@ def too_few_disks(*events):
 
 
 def test_a_cluster_that_cannot_have_a_primary_must_say_so():
-    result = judge(too_few_disks(), recovered=False)
+    result = run_checker(too_few_disks(), recovered=False)
     assert result.verdict is Verdict.FAILED
     assert result.summary == (
-        "no node says that it waits, though too few members are sure to have kept their disks: "
+        "no node reports that it is waiting, though too few members are sure to have kept their disks: "
         "faults struck those of n1, n2"
     )
     early = replace(WAITS, at_ns=8)
-    assert judge(too_few_disks(early), recovered=False).verdict is Verdict.FAILED, "before the last heal"
+    assert run_checker(too_few_disks(early), recovered=False).verdict is Verdict.FAILED, (
+        "before the last heal"
+    )
 
 
 @pytest.mark.parametrize("event", [WAITS, DAMAGED])
-def test_a_cluster_that_reports_waiting_for_a_primary_is_not_blamed(event):
-    assert judge(too_few_disks(event), recovered=False).verdict is Verdict.PASSED
+def test_a_cluster_that_reports_waiting_for_a_primary_is_not_a_violation(event):
+    assert run_checker(too_few_disks(event), recovered=False).verdict is Verdict.PASSED
 
 
-def test_a_missing_waiting_report_is_blamed_only_if_a_node_could_have_made_it():
-    assert judge(too_few_disks(), recovered=True).verdict is Verdict.PASSED
-    assert judge(too_few_disks(), recovered=None).verdict is Verdict.PASSED
-    assert judge(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.PASSED
-    assert judge(too_few_disks(), recovered=False, reports=False).verdict is Verdict.PASSED
+def test_a_missing_waiting_report_is_a_violation_only_if_a_node_could_have_made_it():
+    assert run_checker(too_few_disks(), recovered=True).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(), recovered=None).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(), recovered=False, recovery_s=2).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(), recovered=False, reports=False).verdict is Verdict.PASSED
     nobody = after(injection(0, "disk-loss", "n1", "n2", "n3"))
-    assert judge(nobody, recovered=False).verdict is Verdict.PASSED
+    assert run_checker(nobody, recovered=False).verdict is Verdict.PASSED
 
 
 def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
@@ -331,9 +343,9 @@ def test_a_cluster_with_a_primary_need_not_say_that_it_waits_for_one():
     )
     gone = SteppedDown(node="n3", at_ns=9, epoch=3, reason="a majority is out of reach")
     anew = Started(node="n3", at_ns=9, identity="n3", log_epoch=1, log_offset=1, applied=0)
-    assert judge(too_few_disks(elected), recovered=False).verdict is Verdict.PASSED
-    assert judge(too_few_disks(elected, gone), recovered=False).verdict is Verdict.FAILED
-    assert judge(too_few_disks(elected, anew), recovered=False).verdict is Verdict.FAILED
+    assert run_checker(too_few_disks(elected), recovered=False).verdict is Verdict.PASSED
+    assert run_checker(too_few_disks(elected, gone), recovered=False).verdict is Verdict.FAILED
+    assert run_checker(too_few_disks(elected, anew), recovered=False).verdict is Verdict.FAILED
 
 
 def script_with_timeouts(failover, *, reconnect_s=5.0, cut_ms=(0, 1), fault="partition"):
@@ -352,11 +364,13 @@ STANDSTILLS = ({"recovered": False, "stalled_primary": "n1"}, {"recovered": True
 def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timeouts_have_passed(
     failover, standstill
 ):
-    assert judge(script_with_timeouts(failover), **standstill).verdict is Verdict.FAILED
-    waiting = judge(script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=0)
+    assert run_checker(script_with_timeouts(failover), **standstill).verdict is Verdict.FAILED
+    waiting = run_checker(script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=0)
     assert waiting.verdict is Verdict.INCONCLUSIVE
     assert waiting.summary.startswith("the servers may need 63 s to reconnect")
-    long_ago = judge(script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9)
+    long_ago = run_checker(
+        script_with_timeouts(failover, reconnect_s=60), **standstill, stopped_ns=50 * 10**9
+    )
     assert long_ago.verdict is Verdict.FAILED
 
 
@@ -365,12 +379,12 @@ def test_a_standstill_under_a_living_primary_is_a_violation_once_the_timeouts_ha
 )
 def test_tcp_may_pause_for_as_long_as_a_partition_lasted(fault, verdict):
     script = script_with_timeouts(Failover.MANUAL, cut_ms=(0, 30_000), fault=fault)
-    assert judge(script, **STANDSTILLS[0], stopped_ns=0).verdict is verdict
+    assert run_checker(script, **STANDSTILLS[0], stopped_ns=0).verdict is verdict
 
 
-def test_a_primary_whose_timeouts_are_unknown_is_not_accused():
+def test_a_primary_whose_timeouts_are_unknown_is_not_a_violation():
     assert (
-        judge(script_with_timeouts(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
+        run_checker(script_with_timeouts(Failover.MANUAL, reconnect_s=None), **STANDSTILLS[0]).verdict
         is Verdict.PASSED
     )
 
@@ -378,10 +392,10 @@ def test_a_primary_whose_timeouts_are_unknown_is_not_accused():
 @pytest.mark.parametrize("standstill", STANDSTILLS)
 @pytest.mark.parametrize("failover", [Failover.MANUAL, Failover.AUTOMATIC])
 def test_replicas_that_still_catch_up_are_inconclusive(failover, standstill):
-    result = judge(script_with_timeouts(failover), **standstill, settled=None, catching_up={"n2": 5})
+    result = run_checker(script_with_timeouts(failover), **standstill, settled=None, catching_up={"n2": 5})
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.summary.startswith("n2 had not yet caught up")
 
 
-def test_a_system_without_offsets_is_not_accused_of_lag():
-    assert judge(after(), recovered=True, final_primary="n1", settled=None).verdict is Verdict.PASSED
+def test_a_system_without_offsets_is_not_reported_as_lagging():
+    assert run_checker(after(), recovered=True, final_primary="n1", settled=None).verdict is Verdict.PASSED

@@ -12,7 +12,7 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, effects
 
 
-def judge(script, final_primary="n1"):
+def run_checker(script, final_primary="n1"):
     return Recency().check(script.run(final_primary))
 
 
@@ -28,23 +28,23 @@ def explanation(*shown, at, mode=Mode.QUORUM, final=(1, 2), **settings):
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_read_that_misses_an_earlier_acknowledged_write_is_stale(mode):
-    result = judge(explanation(1, at=13, mode=mode))
+    result = run_checker(explanation(1, at=13, mode=mode))
     assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 missed list-0=2"
     assert "n2 answered as the primary, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_read_that_shows_all_acknowledged_writes_is_not_stale():
-    assert judge(explanation(1, 2, at=13)).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, 2, at=13)).verdict is Verdict.PASSED
 
 
 def test_a_read_may_miss_a_write_acknowledged_while_it_ran():
-    assert judge(explanation(1, at=11.5)).verdict is Verdict.PASSED
-    assert judge(explanation(at=1.5)).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, at=11.5)).verdict is Verdict.PASSED
+    assert run_checker(explanation(at=1.5)).verdict is Verdict.PASSED
 
 
 def test_a_lost_write_does_not_make_a_read_stale():
-    assert judge(explanation(1, at=13, final=(1,))).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, at=13, final=(1,))).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
@@ -64,11 +64,11 @@ def test_a_write_that_a_failover_may_lose_is_not_required_until_it_is_back(mode,
     script.elected("n1", 3, at=40, log=(1, 1), heard=("n1", "n3"))
     script.op("get", "list-0", at=50, value=[], node="n2", epoch=epoch)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is verdict
+    assert run_checker(script).verdict is verdict
 
 
 def test_without_leases_nothing_is_guaranteed():
-    result = judge(explanation(1, at=13, failover=Failover.MANUAL))
+    result = run_checker(explanation(1, at=13, failover=Failover.MANUAL))
     assert result.verdict is Verdict.PASSED
     assert "not applicable" in result.summary
 
@@ -76,7 +76,7 @@ def test_without_leases_nothing_is_guaranteed():
 def test_reads_of_a_named_node_may_be_stale():
     script = explanation(1, 2, at=13)
     script.op("peek", ["list-0"], at=14, value=[[1]], node="n3")
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_unanswered_writes_and_reads_guarantee_nothing():
@@ -84,14 +84,14 @@ def test_unanswered_writes_and_reads_guarantee_nothing():
     script.append(3, at=14, outcome=Outcome.INFO)
     script.op("get", "list-0", at=20, value=[1, 2], node="n1")
     script.op("get", "list-0", at=30, outcome=Outcome.INFO)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_recency_is_inconclusive_without_a_final_primary():
     script = Script(Mode.QUORUM)
     script.append(1, at=1)
     script.op("get", "list-0", at=5, value=[], node="n2")
-    assert judge(script, final_primary=None).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(script, final_primary=None).verdict is Verdict.INCONCLUSIVE
 
 
 @given(
@@ -110,7 +110,7 @@ def test_stale_reads_match_their_definition(writes, reads, lost):
         script.op("get", "list-0", at=at, value=sorted(shown & set(acknowledged)), node="n1")
     script.final("n1", {"list-0": sorted(survived)})
     stale = any(acknowledged[value] < at and value not in shown for at, shown in reads for value in survived)
-    assert judge(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)
+    assert run_checker(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)
 
 
 @pytest.mark.parametrize(("force", "verdict"), [(False, Verdict.FAILED), (True, Verdict.PASSED)])

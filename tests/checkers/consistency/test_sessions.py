@@ -36,12 +36,12 @@ def clients(mode=Mode.QUORUM, **settings):
     return Clients(mode, **settings)
 
 
-def judge(script, final_primary="n1", **fields):
+def run_checker(script, final_primary="n1", **fields):
     return Sessions().check(script.run(final_primary, **fields))
 
 
 def figure(script, name):
-    return judge(script).statistics.get(name, 0)
+    return run_checker(script).statistics.get(name, 0)
 
 
 def test_a_client_finds_its_own_write_on_the_primary():
@@ -50,7 +50,7 @@ def test_a_client_finds_its_own_write_on_the_primary():
     script.got(1, 1, at=3)
     script.got(2, at=1.5)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
@@ -58,7 +58,7 @@ def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
     script.wrote(1, 1, at=1)
     script.got(1, at=3)
     script.final("n1", {"list-0": [1]})
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.FAILED
     assert result.statistics["primary_read_your_writes"] == 1
     assert "a read of the primary missed its client's own write: list-0=1" in result_text(result)
@@ -70,7 +70,7 @@ def test_only_five_violations_of_one_guarantee_get_a_explanation():
     for at in range(3, 10):
         script.got(1, at=at)
     script.final("n1", {"list-0": [1]})
-    result = judge(script)
+    result = run_checker(script)
     assert result.statistics["primary_read_your_writes"] == 7
     assert len(result.findings) == EXPLANATIONS == 5
 
@@ -82,7 +82,7 @@ def test_a_explanation_names_the_operation_that_had_shown_or_written_the_missed_
     script.got(2, at=5)
     script.got(1, at=7)
     script.final("n1", {"list-0": [1]})
-    again, own = judge(script).findings
+    again, own = run_checker(script).findings
     assert "missed a value that its client had read before: list-0=1" in again.title
     assert "operation 1 had shown list-0=1" in again.lines
     assert "missed its client's own write: list-0=1" in own.title
@@ -95,7 +95,7 @@ def test_missing_an_own_write_on_a_replica_is_counted_but_no_violation():
     script.wrote(1, 1, at=1)
     script.peeked(1, "n2", {"list-0": []}, at=3)
     script.final("n1", {"list-0": [1]})
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.PASSED
     assert result.statistics["replica_read_your_writes"] == 1
 
@@ -107,7 +107,7 @@ def test_a_client_may_not_lose_sight_of_a_value_that_it_read_on_the_primary(agai
     script.got(2, 1, at=3)
     script.got(2, *again, at=5)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is verdict
+    assert run_checker(script).verdict is verdict
     assert figure(script, "primary_monotonic_reads") == (verdict is Verdict.FAILED)
 
 
@@ -117,7 +117,7 @@ def test_reads_that_overlap_have_no_order():
     script.got(2, 1, at=3)
     script.got(2, at=3.5)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_monotonic_reads_on_replicas_are_counted():
@@ -140,8 +140,8 @@ def prefix(shown, second="list-1", by=2):
 
 
 def test_no_node_shows_a_write_without_those_before_it():
-    assert judge(prefix([1])).verdict is Verdict.PASSED
-    result = judge(prefix([]))
+    assert run_checker(prefix([1])).verdict is Verdict.PASSED
+    result = run_checker(prefix([]))
     assert result.verdict is Verdict.FAILED
     assert result.statistics["replica_prefix"] == 1
     assert "replica_monotonic_writes" not in result.statistics
@@ -158,7 +158,7 @@ def test_writes_that_overlap_have_no_order():
     script.wrote(2, 2, at=3, key="list-1")
     script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=5)
     script.final("n1", {"list-0": [1], "list-1": [2]})
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_a_write_is_ordered_after_the_values_that_its_client_had_read():
@@ -169,7 +169,7 @@ def test_a_write_is_ordered_after_the_values_that_its_client_had_read():
     script.peeked(3, "n2", {"list-0": [], "list-1": [2]}, at=7)
     script.final("n1", {"list-0": [1], "list-1": [2]})
     assert figure(script, "replica_writes_follow_reads") == 1
-    assert judge(script).verdict is Verdict.FAILED
+    assert run_checker(script).verdict is Verdict.FAILED
 
 
 def test_a_lost_write_does_not_count_as_missed_by_reads():
@@ -177,7 +177,7 @@ def test_a_lost_write_does_not_count_as_missed_by_reads():
     script.wrote(1, 1, at=1)
     script.got(1, at=3)
     script.final("n1", {"list-0": []})
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def missed_own_write(mode=Mode.QUORUM, **settings):
@@ -190,45 +190,45 @@ def missed_own_write(mode=Mode.QUORUM, **settings):
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if mode is not Mode.ASYNC])
 def test_session_guarantees_are_enforced_in_all_modes_but_async(mode):
-    assert judge(missed_own_write(mode)).verdict is Verdict.FAILED
+    assert run_checker(missed_own_write(mode)).verdict is Verdict.FAILED
 
 
 @pytest.mark.parametrize(
     "settings", [{"mode": Mode.ASYNC}, {"visibility": Visibility.ON_APPLY}, {"failover": Failover.MANUAL}]
 )
-def test_session_guarantees_that_are_not_guaranteed_are_measured_but_not_judged(settings):
-    result = judge(missed_own_write(**settings))
+def test_session_guarantees_that_are_not_guaranteed_are_measured_but_not_checked(settings):
+    result = run_checker(missed_own_write(**settings))
     assert result.verdict is Verdict.PASSED
     assert "not applicable" in result.summary
     assert result.statistics["primary_read_your_writes"] == 1
 
 
 @pytest.mark.parametrize("fault", ["disk-loss", "bit-rot", "promote"])
-def test_faults_that_excuse_losses_excuse_session_violations(fault):
+def test_faults_that_permit_losses_permit_session_violations(fault):
     script = missed_own_write()
     script.injection(fault, "n2", at=0.5, until=2)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("mode", [Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY])
-def test_a_power_cut_excuses_nothing_as_long_as_no_election_gives_up_on_a_primary(mode):
+def test_a_power_cut_permits_no_loss_as_long_as_no_election_gives_up_on_a_primary(mode):
     for gave_up_on, verdict in ((None, Verdict.FAILED), ("n1", Verdict.PASSED)):
         script = missed_own_write(mode)
         script.injection("power-cut", "n2", at=0.5, until=2)
         script.elected("n2", 9, at=3, gave_up_on=gave_up_on)
-        assert judge(script).verdict is verdict
+        assert run_checker(script).verdict is verdict
 
 
-def test_degraded_acknowledgements_excuse_session_violations():
+def test_degraded_acknowledgements_permit_session_violations():
     script = missed_own_write(degrades=True)
     script.wrote(1, 2, at=5, key="list-1", degraded=True)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
-def test_a_promotion_by_an_operator_excuses_session_violations():
+def test_a_promotion_by_an_operator_permits_session_violations():
     script = missed_own_write()
     script.elected("n2", 2, at=2, cause=Cause.OPERATOR)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def test_the_lag_of_each_replica_is_measured():
@@ -239,12 +239,12 @@ def test_the_lag_of_each_replica_is_measured():
     script.peeked(2, "n2", {"list-0": [0, 1, 2, 3]}, at=60)
     script.peeked(2, "n3", {"list-0": [0, 1, 2, 3]}, at=60)
     script.final("n1", {"list-0": [0, 1, 2, 3]})
-    statistics = judge(script).statistics
+    statistics = run_checker(script).statistics
     assert (statistics["n2_reads"], statistics["n2_stale"]) == (2, 1)
     assert statistics["n2_lag_max_s"] == pytest.approx(0.03)
     assert statistics["n2_lag_p50_s"] == pytest.approx(0.015)
     assert (statistics["n3_reads"], statistics["n3_stale"], statistics["n3_lag_max_s"]) == (1, 0, 0)
-    assert "replicas up to 0.030 s behind" in judge(script).summary
+    assert "replicas up to 0.030 s behind" in run_checker(script).summary
 
 
 def epochs(*, called, answered=None, final=(2,), **fields):
@@ -253,7 +253,7 @@ def epochs(*, called, answered=None, final=(2,), **fields):
     script.wrote(2, 2, at=10, epoch=2, offset=5)
     script.wrote(1, 1, at=called, returned=answered, epoch=1, offset=5, **fields)
     script.final("n2", {"list-0": list(final)})
-    return judge(script, "n2")
+    return run_checker(script, "n2")
 
 
 def test_an_acknowledgement_by_an_old_epoch_after_a_newer_one_is_a_violation():
@@ -278,11 +278,11 @@ def test_a_late_degraded_acknowledgement_is_no_violation():
 
 
 def test_sessions_are_inconclusive_without_a_final_primary():
-    assert judge(missed_own_write(), final_primary=None).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(missed_own_write(), final_primary=None).verdict is Verdict.INCONCLUSIVE
 
 
-def test_a_system_that_is_not_to_recover_is_not_judged():
-    result = judge(missed_own_write(), recovered=False, recovery_expected=False)
+def test_a_system_that_is_not_to_recover_is_not_checked():
+    result = run_checker(missed_own_write(), recovered=False, recovery_expected=False)
     assert result.verdict is Verdict.PASSED
 
 
@@ -310,7 +310,7 @@ def test_clients_of_one_log_that_all_nodes_apply_in_order_are_satisfied(data):
                 }
                 script.peeked(process, node, state, at=at)
     script.final("n1", {key: lists.get(key, []) for key in ("list-0", "list-1")})
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.PASSED, result_text(result)
     assert not {name for name in result.statistics if name.startswith("primary_") and name != "primary_reads"}
     assert not result.statistics.get("replica_prefix")
@@ -325,4 +325,4 @@ def test_an_eager_replica_may_show_a_write_before_the_primary_does(field, eager,
     script.peeked(1, "n2", {"list-0": [1]}, at=200)
     script.got(1, at=300)
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is verdict
+    assert run_checker(script).verdict is verdict

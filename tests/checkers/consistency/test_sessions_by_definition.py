@@ -167,7 +167,7 @@ def test_counts_of_late_acknowledgements_match_their_definition(part):
     assert sum(count for (some, *_), count in seen.items() if some) > 10, seen
 
 
-def test_a_run_without_reads_is_not_judged():
+def test_a_run_without_reads_is_not_checked():
     script = Script(Mode.QUORUM)
     script.final("n1", {"list-0": []})
     result = Sessions().check(script.run())

@@ -12,7 +12,7 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script
 
 
-def judge(script, final_primary="n1", **fields):
+def run_checker(script, final_primary="n1", **fields):
     return Staleness().check(script.run(final_primary, **fields))
 
 
@@ -29,43 +29,43 @@ def explanation(*shown, at, bound=100, mode=Mode.QUORUM, final=(1, 2), **setting
 @pytest.mark.parametrize("mode", list(Mode))
 @pytest.mark.parametrize("visibility", list(Visibility))
 def test_a_read_that_misses_a_write_older_than_its_bound_is_too_stale(mode, visibility):
-    result = judge(explanation(1, at=123, mode=mode, visibility=visibility))
+    result = run_checker(explanation(1, at=123, mode=mode, visibility=visibility))
     assert result.verdict is Verdict.FAILED
     assert result.findings[0].title == "a read of list-0 with a bound of 0.100 s missed list-0=2"
     assert "n3 answered as if at most 0.100 s behind, without list-0=2" in result.findings[0].lines[2]
 
 
 def test_a_write_younger_than_the_bound_may_be_missing():
-    assert judge(explanation(1, at=111)).verdict is Verdict.PASSED
-    assert judge(explanation(1, 2, at=500)).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, at=111)).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, 2, at=500)).verdict is Verdict.PASSED
 
 
 def test_the_clock_of_the_replica_may_be_off_by_a_tenth():
-    assert judge(explanation(1, at=121)).verdict is Verdict.PASSED
-    assert judge(explanation(1, at=122.5)).verdict is Verdict.FAILED
+    assert run_checker(explanation(1, at=121)).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, at=122.5)).verdict is Verdict.FAILED
 
 
 def test_a_read_that_was_refused_or_not_answered_shows_nothing():
     for outcome in (Outcome.FAIL, Outcome.INFO):
         script = explanation(1, 2, at=13)
         script.op("get_within", "list-0", 100, at=500, outcome=outcome, node="n3")
-        result = judge(script)
+        result = run_checker(script)
         assert (result.verdict, result.summary) == (Verdict.PASSED, "no staler than allowed: 1 bounded read")
 
 
 def test_lost_writes_and_unknown_outcomes_do_not_make_a_read_too_stale():
-    assert judge(explanation(1, at=500, final=(1,))).verdict is Verdict.PASSED
+    assert run_checker(explanation(1, at=500, final=(1,))).verdict is Verdict.PASSED
     script = explanation(1, 2, at=500, final=(1, 2, 3))
     script.append(3, at=20, outcome=Outcome.INFO)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
-def test_reads_without_a_bound_are_not_judged():
+def test_reads_without_a_bound_are_not_checked():
     script = Script(Mode.QUORUM)
     script.append(1, at=1)
     script.op("peek", ["list-0"], at=500, value=[[]], node="n3")
     script.final("n1", {"list-0": [1]})
-    result = judge(script)
+    result = run_checker(script)
     assert (result.verdict, result.summary) == (
         Verdict.PASSED,
         "not applicable: no bounded read was answered",
@@ -73,10 +73,10 @@ def test_reads_without_a_bound_are_not_judged():
 
 
 def test_a_primary_promoted_by_an_operator_has_no_lease():
-    assert "not applicable" in judge(explanation(1, at=500, failover=Failover.MANUAL)).summary
+    assert "not applicable" in run_checker(explanation(1, at=500, failover=Failover.MANUAL)).summary
     forced = explanation(1, at=500)
     forced.elected("n2", 3, at=300, cause=Cause.OPERATOR)
-    assert "not applicable" in judge(forced).summary
+    assert "not applicable" in run_checker(forced).summary
 
 
 @pytest.mark.parametrize(
@@ -91,12 +91,14 @@ def test_only_writes_that_an_election_surely_dropped_may_be_missing(entry, verdi
     script.op("get_within", "list-0", 100, at=500, value=[], node="n3", epoch=2)
     script.elected("n1", 3, at=700, log=(1, 2))
     script.final("n1", {"list-0": [1]})
-    assert judge(script).verdict is verdict
+    assert run_checker(script).verdict is verdict
 
 
 def test_staleness_is_inconclusive_without_a_final_primary():
-    assert judge(explanation(1, at=500), final_primary=None).verdict is Verdict.INCONCLUSIVE
-    left_down = judge(explanation(1, at=500), final_primary=None, recovered=False, recovery_expected=False)
+    assert run_checker(explanation(1, at=500), final_primary=None).verdict is Verdict.INCONCLUSIVE
+    left_down = run_checker(
+        explanation(1, at=500), final_primary=None, recovered=False, recovery_expected=False
+    )
     assert left_down.verdict is Verdict.PASSED
 
 
@@ -122,4 +124,4 @@ def test_bounded_staleness_matches_its_definition(writes, reads, lost, bound):
         for at, shown in reads
         for value in survived
     )
-    assert judge(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)
+    assert run_checker(script).verdict is (Verdict.FAILED if stale else Verdict.PASSED)

@@ -97,7 +97,7 @@ def test_a_write_that_both_branches_executed_counts_only_in_the_surviving_one(sh
     assert (result.outcome, result.statistics["left_out"]) == (verdict, 0 if shared else 2)
 
 
-def test_without_a_final_state_a_run_that_may_lose_writes_is_not_judged():
+def test_without_a_final_state_a_run_that_may_lose_writes_is_not_checked():
     assert not RunTransactions().check(branched().run(None)).applies
 
 
@@ -109,7 +109,7 @@ def test_a_run_of_list_append_is_inconclusive_if_all_its_reads_belong_to_a_lost_
     assert result.verdict is Verdict.INCONCLUSIVE and "in the surviving history" in result.summary
 
 
-def test_the_systems_model_judges_unless_the_scenario_names_another():
+def test_the_systems_model_applies_unless_the_scenario_names_another():
     made = script(mode=Mode.QUORUM, isolation="snapshot-isolation")
     write_skew(made, [])
     allowed = RunTransactions().check(made.run())

@@ -1,4 +1,4 @@
-"""The judge of systems that report nothing agrees with the simulator's truth."""
+"""The black-box analysis agrees with the analysis of the simulator's node events."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from tests.support.campaigns import black_box
 
 pytestmark = pytest.mark.slow
 
-ONCE_ACCUSED = sorted(Path(__file__).with_name("false_positives").iterdir())
+PAST_FALSE_POSITIVES = sorted(Path(__file__).with_name("false_positives").iterdir())
 
 INVISIBLE = {
     ViolationKind.TOO_FEW_COPIES,
@@ -20,7 +20,7 @@ INVISIBLE = {
     ViolationKind.STALE_PRIMARY,
     ViolationKind.NOT_IN_STATE,
 }
-"""The breaches that can hide behind a real excuse. docs/explanation/verdicts.md says how."""
+"""The violations that a permitted cause of loss can hide. See docs/explanation/verdicts.md."""
 
 
 @pytest.fixture(scope="module")
@@ -28,30 +28,30 @@ def compared() -> list[black_box.Comparison]:
     return [each for seed in range(260) for each in black_box.compare(black_box.scenario(seed))]
 
 
-def test_the_judge_without_node_reports_never_forbids_a_permitted_loss(compared):
+def test_the_black_box_analysis_never_forbids_a_permitted_loss(compared):
     assert [(each.seed, each.false_positives) for each in compared if each.false_positives] == []
 
 
-@pytest.mark.parametrize("path", ONCE_ACCUSED, ids=lambda path: path.stem)
-def test_the_judge_without_node_reports_does_not_repeat_its_past_false_accusations(path):
+@pytest.mark.parametrize("path", PAST_FALSE_POSITIVES, ids=lambda path: path.stem)
+def test_the_black_box_analysis_does_not_repeat_its_past_false_positives(path):
     assert [each.false_positives for each in black_box.compare(scenario_file.load(path))] == [(), ()]
 
 
-def test_the_judge_without_node_reports_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
+def test_the_black_box_analysis_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
     lossy = [each for each in compared if each.named and each.losses]
     assert len(lossy) > 40
     seeds = [each.seed for each in lossy if each.is_inconclusive]
     assert len(seeds) <= len(lossy) / 10, seeds
 
 
-def test_the_judge_without_node_reports_misses_only_losses_that_it_cannot_observe(compared):
+def test_the_black_box_analysis_misses_only_losses_that_it_cannot_observe(compared):
     assert set().union(*(each.missed for each in compared)) <= INVISIBLE
 
 
 @pytest.mark.parametrize(
     ("named", "forbidden"), [(True, [57, 107, 119, 163, 189, 195]), (False, [57, 107, 119, 163, 189])]
 )
-def test_the_judge_without_node_reports_finds_what_it_found_before(compared, named, forbidden):
+def test_the_black_box_analysis_finds_what_it_found_before(compared, named, forbidden):
     """A change of the store, its bugs or the search gives other runs. Then renew the seeds."""
     runs = [each for each in compared if each.named == named and each.seed < 200]
     agreed = (LossStatus.FORBIDDEN, LossStatus.FORBIDDEN)

@@ -1,4 +1,4 @@
-"""A run whose evidence reaches its limit is judged as for a system that reports nothing."""
+"""A run whose evidence reaches its limit is analyzed as a black-box run."""
 
 from pathlib import Path
 
@@ -79,7 +79,7 @@ def test_a_permitted_loss_after_the_limit_is_counted_and_passes(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("seed", range(0, size(10, 60), 2))
-def test_the_correct_store_is_not_accused_without_evidence(tmp_path: Path, seed: int) -> None:
+def test_the_correct_store_has_no_violation_without_evidence(tmp_path: Path, seed: int) -> None:
     recording = Recording(tmp_path, replace(black_box.scenario(seed), log_limit_mb=0))
     result = perform(recording)
     assert not recording.reports.complete
@@ -87,7 +87,7 @@ def test_the_correct_store_is_not_accused_without_evidence(tmp_path: Path, seed:
 
 
 @pytest.mark.parametrize("seed", range(0, size(10, 60), 2))
-def test_the_correct_store_is_not_accused_if_its_evidence_ends_halfway(tmp_path: Path, seed: int) -> None:
+def test_the_correct_store_has_no_violation_if_its_evidence_ends_halfway(tmp_path: Path, seed: int) -> None:
     result = perform(Recording(tmp_path, replace(black_box.scenario(seed), log_limit_mb=1 + seed % 9)))
     assert result.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE), result.headline
 
@@ -95,7 +95,7 @@ def test_the_correct_store_is_not_accused_if_its_evidence_ends_halfway(tmp_path:
 def test_a_simulation_keeps_all_evidence_because_it_has_no_samples_of_roles(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without both, the judge misses a failover of this seed, and forbids its losses."""
+    """Without both, the analysis misses a failover of this seed, and forbids its losses."""
     monkeypatch.undo()
     recording = Recording(tmp_path, replace(black_box.scenario(160), log_limit_mb=0))
     assert perform(recording).verdict is Verdict.PASSED

@@ -1,4 +1,4 @@
-"""The findings of a planted bug fall into one group, and bugs with different explanations into different groups."""
+"""The findings of one planted bug form one group, and bugs with different causes form different groups."""
 
 import pytest
 

@@ -39,7 +39,7 @@ def selftest(directory: Path, *options: str, canary: int) -> SelfTest:
     return result
 
 
-def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_is_not_accused(tmp_path: Path) -> None:
+def test_planted_bugs_are_found_and_shrunk_and_the_correct_store_has_no_violation(tmp_path: Path) -> None:
     bugs, canary, silence = (f"--bug={name}" for name in size(QUICK[1:3], QUICK)), size(3, 10), size(10, 60)
     result = selftest(tmp_path, *bugs, "--bug-seeds=15", f"--seeds={silence}", canary=canary)
     assert [

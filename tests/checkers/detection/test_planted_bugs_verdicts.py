@@ -107,7 +107,7 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
             lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else LOST,
             2,
             Verdict.FAILED,
-            id="an accusation",
+            id="a false positive",
         ),
         pytest.param(
             lambda bug, seed: both_bugs_show(bug, seed) if bug or seed != 4 else ERRORED,
@@ -129,7 +129,7 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
         ),
     ],
 )
-def test_the_selftest_fails_on_a_missed_bug_or_a_false_accusation(
+def test_the_selftest_fails_on_a_missed_bug_or_a_false_positive(
     tmp_path: Path, rule: ByBug, found: int, verdict: Verdict
 ) -> None:
     result = selftest(tmp_path, stores(rule))

@@ -1,4 +1,4 @@
-"""The scenarios by which `make vm` finds planted bugs find them in simulation too, and accuse no correct store."""
+"""The planted-bug scenarios of `make vm` also find the bugs in simulation, without false positives."""
 
 from pathlib import Path
 

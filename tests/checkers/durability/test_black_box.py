@@ -77,7 +77,7 @@ def test_async_may_lose_after_a_promotion():
     assert "operator_promoted_non_holder" in text
 
 
-def test_a_fault_that_ended_before_the_write_excuses_nothing():
+def test_a_fault_that_ended_before_the_write_permits_no_loss():
     assert status(lost_run(faults=[("promote", ("n2",), 10)], successor="n1"))[0] == "forbidden"
 
 
@@ -112,12 +112,12 @@ class TestCopiesOnDisks:
         run = lost_run(mode, faults=[("disk-loss", NODES, 300)], successor="n2", final_primary="n2")
         assert status(run)[0] == "permitted"
 
-    def test_a_power_cut_of_all_nodes_excuses_no_loss(self, mode):
+    def test_a_power_cut_of_all_nodes_permits_no_loss(self, mode):
         run = lost_run(mode, faults=[("power-cut", NODES, 300)], successor="n2", final_primary="n2")
         assert status(run)[0] == "forbidden"
 
 
-def test_lost_disks_are_an_excuse_once_every_other_node_is_known_to_have_lacked_the_write():
+def test_lost_disks_permit_a_loss_once_every_other_node_is_known_to_have_lacked_the_write():
     wiped = ("disk-loss", ("n1", "n2"), 300)
     fields = {"successor": "n3", "final_primary": "n3"}
     assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], **fields))[0] == "permitted"
@@ -127,12 +127,12 @@ def test_lost_disks_are_an_excuse_once_every_other_node_is_known_to_have_lacked_
     assert status(lost_run(Mode.SEMI_SYNC, faults=[wiped], nodes=(*NODES, "n4"), **fields))[0] == "unproved"
 
 
-def test_losing_only_the_replicas_disks_excuses_no_loss():
+def test_losing_only_the_replicas_disks_permits_no_loss():
     faults = [("disk-loss", ("n2", "n3"), 300)]
     assert status(lost_run(Mode.SEMI_SYNC, faults=faults, successor="n1"))[0] == "forbidden"
 
 
-def test_losing_disks_excuses_no_loss_while_a_sync_set_member_keeps_its_own():
+def test_losing_disks_permits_no_loss_while_a_sync_set_member_keeps_its_own():
     faults = [("disk-loss", ("n1", "n3"), 300)]
     assert status(lost_run(Mode.HYBRID, faults=faults, successor="n2", final_primary="n2"))[0] == "forbidden"
 
@@ -149,7 +149,7 @@ def test_a_promoted_node_that_lacks_a_write_never_held_it_unless_it_has_crashed_
         assert "n3 had crashed, and may have lost a confirmed copy" in text
 
 
-def judge_promotion(mode, aim, *, also_down=(), at=400):
+def classify_promotion(mode, aim, *, also_down=(), at=400):
     """n1 loses its power after its last acknowledgement, and an operator promotes n2."""
     script = Script(mode, reports=False, failover=Failover.MANUAL)
     script.append(0, at=100, by="n1")
@@ -161,23 +161,23 @@ def judge_promotion(mode, aim, *, also_down=(), at=400):
     return status(script.run("n2"))
 
 
-def test_promoting_the_least_advanced_node_excuses_the_loss():
-    found, text = judge_promotion(Mode.QUORUM, "least-advanced")
+def test_promoting_the_least_advanced_node_permits_the_loss():
+    found, text = classify_promotion(Mode.QUORUM, "least-advanced")
     assert found == "permitted"
     assert (
         "an operator promoted n2, which did not hold the write (clause operator_promoted_non_holder)" in text
     )
 
 
-def test_promoting_the_most_advanced_node_does_not_itself_excuse_a_loss():
-    found, text = judge_promotion(Mode.ASYNC, "most-advanced")
+def test_promoting_the_most_advanced_node_does_not_itself_permit_a_loss():
+    found, text = classify_promotion(Mode.ASYNC, "most-advanced")
     assert found == "permitted"
     assert "after a failover to n2, the most advanced replica (clause failover_suffix)" in text
-    assert judge_promotion(Mode.QUORUM, "most-advanced")[0] == "forbidden"
-    assert judge_promotion(Mode.QUORUM, "most-advanced", also_down=("n3",))[0] == "permitted", (
+    assert classify_promotion(Mode.QUORUM, "most-advanced")[0] == "forbidden"
+    assert classify_promotion(Mode.QUORUM, "most-advanced", also_down=("n3",))[0] == "permitted", (
         "n3 was not asked"
     )
-    assert judge_promotion(Mode.QUORUM, "n2")[0] == "permitted"
+    assert classify_promotion(Mode.QUORUM, "n2")[0] == "permitted"
 
 
 def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
@@ -191,10 +191,10 @@ def test_an_operator_could_not_ask_a_holder_whose_server_process_was_killed():
 
 
 def test_a_former_primary_may_take_writes_after_the_promotion_of_the_most_advanced():
-    assert judge_promotion(Mode.QUORUM, "most-advanced", at=150)[0] == "permitted"
+    assert classify_promotion(Mode.QUORUM, "most-advanced", at=150)[0] == "permitted"
 
 
-def test_a_promotion_excuses_no_loss_if_the_promoted_node_had_to_hold_the_write():
+def test_a_promotion_permits_no_loss_if_the_promoted_node_had_to_hold_the_write():
     faults = [("promote", ("n2",), 300)]
     assert status(lost_run(Mode.SYNC, faults=faults, successor="n2", final_primary="n2"))[0] == "forbidden"
     pair = lost_run(Mode.SEMI_SYNC, nodes=("n1", "n2"), faults=faults, successor="n2", final_primary="n2")
@@ -281,7 +281,7 @@ def test_a_degraded_write_may_be_lost_when_an_operator_promotes_another_node(nod
     assert status(script.run(node))[0] == expected
 
 
-def test_reports_without_log_entries_are_judged_the_same_way():
+def test_reports_without_log_entries_are_checked_the_same_way():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.append(1, at=200)

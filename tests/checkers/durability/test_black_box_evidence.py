@@ -121,7 +121,7 @@ class TestTooFewCopies:
         cut(script, apart("n1", ("n2", "n3")))
         assert self.short(script, degraded=marked) is short
 
-    def test_nothing_excuses_the_loss_of_a_write_acknowledged_by_an_isolated_primary(self):
+    def test_nothing_permits_the_loss_of_a_write_acknowledged_by_an_isolated_primary(self):
         script = Script(Mode.SEMI_SYNC, reports=False)
         cut(script, apart("n1", ("n2", "n3")))
         script.append(1, at=1_000)
@@ -132,7 +132,7 @@ class TestTooFewCopies:
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
 @pytest.mark.parametrize("by", ["n2", "n3", None])
-def test_a_promotion_that_every_node_has_heard_of_excuses_no_later_loss(mode, by):
+def test_a_promotion_that_every_node_has_heard_of_permits_no_later_loss(mode, by):
     script = Script(mode, reports=False)
     script.injection("promote", "n2", at=500)
     script.append(1, at=5_000, by=by)
@@ -144,7 +144,7 @@ def test_a_promotion_that_every_node_has_heard_of_excuses_no_later_loss(mode, by
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
 @pytest.mark.parametrize("later", [("promote", "n2"), ("disk-loss", *NODES)])
-def test_nothing_excuses_a_loss_that_a_later_write_to_the_key_had_shown_before(mode, later):
+def test_nothing_permits_a_loss_that_a_later_write_to_the_key_had_shown_before(mode, later):
     script = Script(mode, reports=False, failover=Failover.MANUAL)
     script.append(1, at=200)
     script.injection("power-cut", *NODES, at=300, until=400)
@@ -168,7 +168,9 @@ def test_a_later_write_to_another_key_dates_the_loss_if_the_system_has_one_log(o
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SYNC])
 @pytest.mark.parametrize(("shown", "expected"), [([1], "permitted"), ([], "unproved")])
-def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_excuse(mode, shown, expected):
+def test_a_loss_is_not_permitted_if_the_primary_lacked_the_write_before_the_permitted_cause(
+    mode, shown, expected
+):
     script = Script(mode, reports=False)
     script.append(1, at=200)
     script.injection("power-cut", *NODES, at=300, until=400)
@@ -215,7 +217,7 @@ def test_a_loss_is_unproved_if_the_disks_were_lost_one_after_the_other():
     assert ruling(script, "n1") == "unproved"
 
 
-def test_promoting_an_isolated_node_excuses_the_loss_whatever_follows():
+def test_promoting_an_isolated_node_permits_the_loss_whatever_follows():
     script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
     cut(script, apart("n3", ("n1", "n2")), until=4_000)
     script.append(1, at=200)

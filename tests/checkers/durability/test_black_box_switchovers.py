@@ -1,4 +1,4 @@
-"""What a switchover and a clean shutdown excuse, for a system that reports nothing."""
+"""The losses that a switchover and a clean shutdown permit in a black-box run."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.support.checkers.recorded_runs import Script
 SWITCHOVER = ("switchover", "n2", 300)
 
 
-def judge(mode, *faults, written=200, by="n1", **contract):
+def classify_loss(mode, *faults, written=200, by="n1", **contract):
     """Return the diagnosis of a run that loses one write, and in which n2 leads in the end."""
     script = Script(mode, reports=False, **contract)
     script.append(0, at=100, by="n1")
@@ -24,27 +24,28 @@ def judge(mode, *faults, written=200, by="n1", **contract):
 @pytest.mark.parametrize("written", [200, 350])
 @pytest.mark.parametrize("failover", [Failover.AUTOMATIC, Failover.MANUAL])
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
-def test_only_the_contract_excuses_a_loss_at_a_switchover(mode, failover, written):
+def test_only_the_contract_permits_a_loss_at_a_switchover(mode, failover, written):
     faults = (("flaky", "n2", 250), SWITCHOVER)
-    found = judge(mode, *faults, failover=failover, written=written)
+    found = classify_loss(mode, *faults, failover=failover, written=written)
     assert found.clause == "forbidden-loss"
     assert "the switchover to n2 began at 0.300 s" in found.sentence
-    found = judge(mode, *faults, failover=failover, written=written, lossy_switchover=True)
+    found = classify_loss(mode, *faults, failover=failover, written=written, lossy_switchover=True)
     assert found.title.endswith("permits it, although no machine failed")
 
 
-def test_a_lossy_switchover_does_not_excuse_the_successor():
+def test_a_lossy_switchover_permits_no_loss_by_the_successor():
     assert (
-        judge(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True).clause == "forbidden-loss"
+        classify_loss(Mode.ASYNC, SWITCHOVER, written=600, by="n2", lossy_switchover=True).clause
+        == "forbidden-loss"
     )
 
 
 def test_a_primary_that_dies_during_its_switchover_has_failed_over():
-    assert judge(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310)).title.endswith("async permits it")
+    assert classify_loss(Mode.ASYNC, SWITCHOVER, ("kill", "n1", 310)).title.endswith("async permits it")
 
 
-def test_a_clean_shutdown_excuses_only_what_the_failover_after_it_does():
-    found = judge(Mode.ASYNC, ("stop", "n1", 300))
+def test_a_clean_shutdown_permits_only_what_the_failover_after_it_does():
+    found = classify_loss(Mode.ASYNC, ("stop", "n1", 300))
     assert found.title.endswith("async permits it, although no machine failed")
     assert "n1 shuts down cleanly" in [step.text for step in found.steps]
-    assert judge(Mode.SEMI_SYNC, ("stop", "n1", 300)).clause == "forbidden-loss"
+    assert classify_loss(Mode.SEMI_SYNC, ("stop", "n1", 300)).clause == "forbidden-loss"

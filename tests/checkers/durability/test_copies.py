@@ -166,7 +166,7 @@ def test_a_missing_copy_is_unproved_if_the_node_reported_nothing_afterwards():
     result = check(script)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert result.statistics["unproved"] == 1
-    assert "the reports of n3 may be incomplete around then" in result_text(result)
+    assert "the node events of n3 may be incomplete around that time" in result_text(result)
 
 
 def test_a_later_report_proves_that_the_node_lacked_the_copy():
@@ -209,7 +209,7 @@ def test_enough_known_copies_pass_despite_silent_nodes():
     assert check(script).verdict is Verdict.PASSED
 
 
-def test_one_unknown_node_does_not_excuse_two_missing_ones():
+def test_one_unknown_node_does_not_make_up_for_two_missing_ones():
     script = Script(Mode.SYNC)
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",))
@@ -228,11 +228,11 @@ def test_an_acknowledgement_that_names_no_entry_proves_nothing():
     assert "without an epoch and offset in the reply" in result_text(result)
 
 
-def test_without_an_acknowledged_write_there_is_nothing_to_judge():
+def test_without_an_acknowledged_write_there_is_nothing_to_check():
     assert check(Script(Mode.ASYNC)).verdict is Verdict.INCONCLUSIVE
 
 
-def test_systems_without_reports_are_not_judged():
+def test_systems_without_node_events_are_not_checked():
     script = Script(Mode.QUORUM, reports=False)
     script.append(1, at=100)
     result = check(script)
@@ -307,7 +307,7 @@ def test_silent_degrading_is_a_violation():
     assert check(script).verdict is Verdict.FAILED
 
 
-def test_a_mark_excuses_nothing_where_degrading_is_not_allowed():
+def test_a_mark_permits_no_loss_where_degrading_is_not_allowed():
     script = Script(Mode.SEMI_SYNC, degrades=False)
     script.bootstrap()
     script.write(1, at=100, entry=(1, 1), on=("n1",), degraded=True)

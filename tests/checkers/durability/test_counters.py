@@ -49,7 +49,7 @@ def test_increments_dropped_by_a_failover_need_not_be_in_the_sum():
     assert check_counter(1, log=(1, 2), final_primary="n2").verdict is Verdict.FAILED
 
 
-def test_without_reports_any_fault_may_have_led_to_a_failover():
+def test_without_node_events_any_fault_may_have_led_to_a_failover():
     assert check_counter(0, reports=False).verdict is Verdict.FAILED
     assert check_counter(0, reports=False, faults=["kill"]).verdict is Verdict.PASSED
     assert check_counter(11, reports=False, faults=["kill"]).verdict is Verdict.FAILED
@@ -57,7 +57,7 @@ def test_without_reports_any_fault_may_have_led_to_a_failover():
 
 @pytest.mark.parametrize(("epoch", "offset", "at"), [(1, 2, 150), (1001, 3, 250)])
 @pytest.mark.parametrize("again", [1001, 901, None])
-def test_missing_increments_are_not_blamed_once_a_wiped_node_repeats_an_epoch(epoch, offset, at, again):
+def test_missing_increments_are_no_violation_once_a_wiped_node_repeats_an_epoch(epoch, offset, at, again):
     script = mixed_script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)

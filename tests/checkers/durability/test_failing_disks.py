@@ -1,4 +1,4 @@
-"""Disks that lie about flushes or are damaged: what they excuse, and what they do not.
+"""Disks that lie about flushes or are damaged: which losses they permit.
 
 They are beyond what any mode guarantees, so a copy on such a disk counts as lost. But whoever still had the write,
 and was not asked, is asked about it as ever.
@@ -52,20 +52,20 @@ def test_an_election_that_heard_a_node_with_a_lying_disk_may_lose_the_write(mode
 
 
 @pytest.mark.parametrize("fault", ["kill", "disk-loss"])
-def test_without_a_power_cut_a_lie_excuses_nothing(fault):
+def test_without_a_power_cut_a_lie_permits_no_loss(fault):
     script = lost_write()
     script.injection(LIE, "n1", at=150, until=350)
     script.injection(fault, "n1", at=300, until=320)
     assert status(script)[0] == "forbidden"
 
 
-def test_a_power_cut_after_the_lying_flush_ended_excuses_nothing():
+def test_a_power_cut_after_the_lying_flush_ended_permits_no_loss():
     script = lost_write()
     lie_and_lose_power(script, "n1", cut_at=400, lie_until=350)
     assert status(script)[0] == "forbidden"
 
 
-def test_a_lie_that_was_over_before_the_write_excuses_nothing():
+def test_a_lie_that_was_over_before_the_write_permits_no_loss():
     script = lost_write(on=("n1", "n2"), heard=("n3",))
     script.injection(LIE, "n3", at=10, until=50)
     script.injection("power-cut", "n3", at=40, until=300)
@@ -123,7 +123,7 @@ def test_async_permits_a_loss_if_the_primarys_disk_was_damaged():
     assert status(script, "n1")[0] == "permitted"
 
 
-def test_a_primary_that_goes_on_without_what_its_disk_has_lost_is_excused():
+def test_a_primary_may_continue_without_what_its_disk_has_lost():
     for lied, expected in ((True, "permitted"), (False, "forbidden")):
         script = Script(Mode.ASYNC)
         script.bootstrap()
@@ -142,7 +142,7 @@ def test_copies_made_after_the_heal_must_survive():
 
 
 @pytest.mark.parametrize("fault", [LIE, "bit-rot"])
-def test_no_disk_fault_excuses_a_hole_in_the_log(fault):
+def test_no_disk_fault_permits_a_hole_in_the_log(fault):
     script = Script(Mode.QUORUM)
     script.bootstrap()
     script.write(1, at=200, entry=(1, 3), on=NODES)
@@ -155,7 +155,7 @@ def test_no_disk_fault_excuses_a_hole_in_the_log(fault):
     assert "a hole in the log" in explanation
 
 
-def test_a_flush_error_that_is_swallowed_excuses_nothing():
+def test_a_flush_error_that_is_swallowed_permits_no_loss():
     script = lost_write(on=("n2",))
     script.stored("n1", (1, 1), at=990)
     script.injection("flush-error", "n1", at=150, until=350)
@@ -191,7 +191,7 @@ def test_after_a_lie_copies_count_again():
     assert CopiesAtAck().check(script.run()).verdict is Verdict.FAILED
 
 
-def test_bit_rot_is_no_excuse_for_an_acknowledgement_without_copies():
+def test_bit_rot_does_not_permit_an_acknowledgement_without_copies():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(1, at=200, entry=(1, 1), on=())
@@ -215,7 +215,7 @@ def test_two_primaries_of_an_epoch_may_come_from_a_vote_that_a_disk_has_lost():
         assert Durability().check(script.run("n2")).verdict is expected
 
 
-def test_without_reports_a_loss_with_a_lying_disk_is_unproved():
+def test_without_node_events_a_loss_with_a_lying_disk_is_unproved():
     for lied, expected in ((True, "unproved"), (False, "forbidden")):
         script = Script(Mode.QUORUM)
         script.bootstrap()

@@ -1,4 +1,4 @@
-"""What a fault did counts, not what it is called; what nobody knows of it is no ground for blame."""
+"""Losses are classified by a fault's effects, not its name. Unknown effects never cause a violation."""
 
 import pytest
 from msgspec.structs import replace
@@ -40,32 +40,35 @@ def test_every_built_in_fault_declares_its_effects():
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
-def test_a_lost_disk_excuses_the_same_under_any_name(mode):
+def test_a_lost_disk_permits_the_same_under_any_name(mode):
     own = Durability().check(lossy(mode, *NODES).run())
     other = Durability().check(rename_faults(lossy(mode, *NODES), "blackout", effects("disk-loss")).run())
     assert own.statistics["permitted"] == 1
     assert (other.verdict, other.statistics) == (own.verdict, own.statistics)
 
 
-def test_a_power_cut_excuses_the_same_under_any_name():
-    def judged(name, *declared):
+def test_a_power_cut_permits_the_same_under_any_name():
+    def classify_loss(name, *declared):
         script = rename_faults(lossy(Mode.SEMI_SYNC_MEMORY, "n2", "n3", fault="power-cut"), name, declared)
         script.injection("disk-loss", "n1", at=300, until=400)
         return Durability().check(script.run())
 
-    own, other = judged("power-cut", *effects("power-cut")), judged("blackout", *effects("power-cut"))
+    own, other = (
+        classify_loss("power-cut", *effects("power-cut")),
+        classify_loss("blackout", *effects("power-cut")),
+    )
     assert own.statistics["permitted"] == 1
     assert (other.verdict, other.statistics) == (own.verdict, own.statistics)
-    assert judged("power-cut", Effect.KILLED).statistics["permitted"] == 0
+    assert classify_loss("power-cut", Effect.KILLED).statistics["permitted"] == 0
 
 
-def test_the_name_of_a_fault_excuses_nothing():
+def test_the_name_of_a_fault_permits_no_loss():
     run = rename_faults(lossy(Mode.SEMI_SYNC, *NODES), "disk-loss", (Effect.KILLED,)).run()
     assert Durability().check(run).statistics["forbidden"] == 1
 
 
 @pytest.mark.parametrize("declared", [effects("disk-loss"), None])
-def test_an_idle_fault_excuses_nothing_whatever_it_could_have_done(declared):
+def test_an_idle_fault_permits_no_loss_whatever_it_could_have_done(declared):
     script = rename_faults(lossy(Mode.SEMI_SYNC, *NODES), "blackout", declared)
     script.injections = [
         replace(each, targets=(), spared=each.targets, injected=(idle("nothing there"),))
@@ -99,7 +102,7 @@ def test_an_unknown_effect_is_refused_by_name():
 class TestAFaultWithoutEffects:
     @pytest.mark.parametrize("mode", list(Mode))
     @pytest.mark.parametrize("targets", [NODES, ()])
-    def test_a_loss_that_the_fault_might_excuse_is_unproved(self, mode, targets):
+    def test_a_loss_that_the_fault_might_permit_is_unproved(self, mode, targets):
         result = Durability().check(rename_faults(lossy(mode, *targets), "mishap", None).run())
         assert result.verdict is Verdict.INCONCLUSIVE
         assert result.statistics["unproved"] == 1

@@ -21,7 +21,7 @@ def stall(script, *nodes, at=1_000, lasted=299):
     script.injections[-1] = replace(injection, injected=tuple(evidence_items), primary="n1")
 
 
-def accused(script, **fields):
+def reports_violation(script, **fields):
     return CopiesAtAck().check(script.run(**fields)).verdict is Verdict.FAILED
 
 
@@ -43,7 +43,7 @@ def test_a_write_within_a_stall_is_on_none_of_these_disks(mode, any_majority, st
     script = Script(mode, reports=False, any_majority=any_majority)
     stall(script, *stalled.split())
     script.append(1, at=1_100)
-    assert accused(script) is short
+    assert reports_violation(script) is short
     assert ("no flush could finish" in result_text(CopiesAtAck().check(script.run()))) is short
 
 
@@ -53,7 +53,7 @@ def test_a_write_that_reaches_beyond_the_evidence_of_one_stall_proves_nothing(at
     stall(script, "n1", lasted=100)
     stall(script, "n1", at=2_000)
     script.append(1, at=at, returned=returned)
-    assert not accused(script)
+    assert not reports_violation(script)
 
 
 def test_a_write_that_changes_nothing_needs_no_flush():
@@ -61,7 +61,7 @@ def test_a_write_that_changes_nothing_needs_no_flush():
     stall(script, "n1")
     for at in (500, 1_100):
         script.op("add", "set-0", 1, at=at, node="n1")
-    assert not accused(script)
+    assert not reports_violation(script)
 
 
 @pytest.mark.parametrize("stalled", ["n1", "n2"])
@@ -71,16 +71,16 @@ def test_a_reply_without_a_name_may_come_from_the_side_of_a_cut_that_can_flush(s
     script.injections[-1] = replace(script.injection("partition", at=100, until=5_000), injected=(cut,))
     stall(script, stalled)
     script.append(1, at=1_100, by=None)
-    assert not accused(script)
+    assert not reports_violation(script)
 
 
 def test_a_stall_outweighs_a_report():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(1, at=1_100, entry=(1, 1))
-    assert not accused(script)
+    assert not reports_violation(script)
     stall(script, "n1")
-    assert accused(script)
+    assert reports_violation(script)
 
 
 @pytest.mark.parametrize(
@@ -91,19 +91,19 @@ def test_a_reply_without_a_name_comes_from_the_only_primary(mode, leaders, short
     stall(script, "n1")
     script.append(1, at=1_100, by=None)
     statuses = [StatusSample(at_ns=0, node=node, role=Role.PRIMARY, epoch=1) for node in leaders.split()]
-    assert accused(script, statuses=statuses, shortest_timeout_s=5) is short
+    assert reports_violation(script, statuses=statuses, shortest_timeout_s=5) is short
 
 
 @pytest.mark.parametrize(("timeout_s", "short"), [(5, True), (0.3, False)])
-def test_only_a_stall_that_may_fire_a_timeout_excuses_a_witnessed_system(timeout_s, short):
+def test_only_a_stall_that_may_fire_a_timeout_lets_a_witnessed_system_degrade(timeout_s, short):
     script = Script(Mode.SEMI_SYNC, reports=False)
     script.contract = script.contract.with_copies(degrades_silently=True)
     stall(script, "n2", "n3")
     script.append(1, at=1_100)
-    assert accused(script, shortest_timeout_s=timeout_s) is short
+    assert reports_violation(script, shortest_timeout_s=timeout_s) is short
 
 
-def test_a_stall_excuses_no_loss():
+def test_a_stall_permits_no_loss():
     script = Script(Mode.SEMI_SYNC_MEMORY, reports=False)
     stall(script, "n2", "n3")
     script.append(1, at=1_100)
@@ -169,7 +169,7 @@ def test_a_cut_may_fire_a_timeout_until_tcp_has_resent(timeout_s, short):
     for at in (1_000, 1_550):
         script.injections[-1] = replace(script.injection("partition", at=at, until=at + 250), injected=(cut,))
     script.append(1, at=1_580)
-    assert accused(script, shortest_timeout_s=timeout_s) is short
+    assert reports_violation(script, shortest_timeout_s=timeout_s) is short
 
 
 def test_writes_that_another_primary_let_through_are_named_as_the_reason():

@@ -1,4 +1,4 @@
-"""Nodes that lost their disk, and with it the epochs that they knew: what that excuses, and what it does not."""
+"""What is permitted after a node has forgotten its epochs because its disk was destroyed."""
 
 import pytest
 from msgspec.structs import replace
@@ -7,12 +7,12 @@ from checkers.durability.lost_writes import Durability
 from harness.api.contract import Failover, Mode
 from harness.api.events import Cause
 from harness.verdict import Verdict
-from tests.support.checkers.durability import check, judge
+from tests.support.checkers.durability import check, classify_loss
 from tests.support.checkers.recorded_runs import Script, result_text
 
 
 def forgetful_run(
-    *, entry, on, again, fault="disk-loss", struck="n2", at=500, heard=("n2",), retried=False, tolerance_s=0.0
+    *, entry, on, again, fault="disk-loss", target="n2", at=500, heard=("n2",), retried=False, tolerance_s=0.0
 ):
     """A run in which n2, promoted for epoch 1102, loses its disk, and is then promoted blank; n1 follows it."""
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
@@ -23,7 +23,7 @@ def forgetful_run(
     script.write(1, at=350, entry=entry, on=on, by="n2" if entry[0] == 1102 else "n1", degraded=True)
     if retried:
         script.write(3, at=360, entry=(1102, 3), on=("n2",), by="n2", degraded=True)
-    script.injection(fault, struck, at=at, until=at + 100)
+    script.injection(fault, target, at=at, until=at + 100)
     cause = Cause.OPERATOR if heard == ("n2",) else Cause.ELECTION
     script.elected("n2", again, at=700, heard=heard, cause=cause)
     script.truncated("n1", 101, 1, 2, at=1000)
@@ -48,7 +48,7 @@ def test_a_retried_write_makes_no_hole_in_a_forgotten_epoch(again):
 
 
 @pytest.mark.parametrize(("epoch", "status"), [(101, "forbidden"), (202, "unproved"), (302, "unproved")])
-def test_losses_in_epochs_below_the_forgotten_one_are_still_judged(epoch, status):
+def test_losses_in_epochs_below_the_forgotten_one_are_still_checked(epoch, status):
     """The final primary n1 is primary of 101 all the time, and does not know of the epochs of n2."""
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
@@ -59,7 +59,7 @@ def test_losses_in_epochs_below_the_forgotten_one_are_still_judged(epoch, status
     by = "n1" if epoch == 101 else "n2"
     script.write(1, at=750, entry=(epoch, 2), on=("n1", "n2"), by=by)
     script.final("n1", {"list-0": [0]})
-    assert judge(script, "n1")[0] == status
+    assert classify_loss(script, "n1")[0] == status
 
 
 @pytest.mark.parametrize("lost,status", [(True, "permitted"), (False, "forbidden")])
@@ -74,7 +74,7 @@ def test_a_write_held_only_by_a_second_primary_may_be_lost_only_with_its_disk(lo
         script.injection("disk-loss", "n2", at=500, until=600)
     script.write(2, at=1100, entry=(101, 2), on=("n1", "n2"), by="n1")
     script.final("n1", {"list-0": [0, 2]})
-    found, text, _ = judge(script, "n1")
+    found, text, _ = classify_loss(script, "n1")
     assert found == status
     assert ("epoch 1102 acknowledged the write, but the older epoch 101 survived" in text) is not lost
 
@@ -102,22 +102,22 @@ def test_a_node_may_forget_an_epoch_only_after_a_disk_loss_and_if_it_heard_nobod
     assert why is None or why in result_text(result)
 
 
-@pytest.mark.parametrize(("struck", "at"), [("n1", 500), ("n2", 150), ("n2", 800)])
-def test_only_a_loss_of_its_own_disk_between_the_elections_excuses_a_repeated_epoch(struck, at):
-    result = forgetful_run(entry=(1102, 2), on=("n2",), again=1102, struck=struck, at=at)
+@pytest.mark.parametrize(("target", "at"), [("n1", 500), ("n2", 150), ("n2", 800)])
+def test_only_a_loss_of_its_own_disk_between_the_elections_permits_a_repeated_epoch(target, at):
+    result = forgetful_run(entry=(1102, 2), on=("n2",), again=1102, target=target, at=at)
     assert BEGAN_TWICE in result_text(result)
 
 
 @pytest.mark.parametrize(("at", "apart_ms"), [(259, 40), (750, 50)])
-def test_a_disk_loss_within_the_clock_error_excuses_a_repeated_epoch(at, apart_ms):
+def test_a_disk_loss_within_the_clock_error_permits_a_repeated_epoch(at, apart_ms):
     """The disk is lost from 259 to 260, the epoch begun at 300; or from 750 on, and it is begun again at 700."""
-    for tolerance_s, excused in ((apart_ms / 1000, True), ((apart_ms - 1) / 1000, False)):
+    for tolerance_s, permitted in ((apart_ms / 1000, True), ((apart_ms - 1) / 1000, False)):
         result = forgetful_run(entry=(1102, 2), on=("n2",), again=1102, at=at, tolerance_s=tolerance_s)
-        assert (BEGAN_TWICE not in result_text(result)) is excused
+        assert (BEGAN_TWICE not in result_text(result)) is permitted
 
 
-@pytest.mark.parametrize(("voter", "excused"), [("n1", True), ("n3", False)])
-def test_a_voter_may_have_forgotten_if_its_disk_lied(voter, excused):
+@pytest.mark.parametrize(("voter", "permitted"), [("n1", True), ("n3", False)])
+def test_a_voter_may_have_forgotten_if_its_disk_lied(voter, permitted):
     script = Script(Mode.SEMI_SYNC, ("n1", "n2", "n3"), failover=Failover.AUTOMATIC)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
@@ -127,7 +127,7 @@ def test_a_voter_may_have_forgotten_if_its_disk_lied(voter, excused):
     script.injection("power-cut", voter, at=500, until=550)
     script.elected("n2", 202, at=700, log=(101, 1), heard=("n1", "n2"))
     script.final("n2", {"list-0": [0]})
-    assert ("n2 began epoch 202 twice" not in result_text(check(script, "n2"))) is excused
+    assert ("n2 began epoch 202 twice" not in result_text(check(script, "n2"))) is permitted
 
 
 def restarts(*faults, heard=("n2",), lies=(), tolerance_s=0.0):
@@ -152,7 +152,7 @@ def test_each_repetition_of_an_epoch_needs_its_own_disk_loss():
     assert restarts("kill", "kill").count(f"failed: {BEGAN_TWICE}") == 2
 
 
-def test_a_disk_that_lied_excuses_a_node_only_if_the_power_was_cut_since():
+def test_a_disk_that_lied_permits_a_repeated_epoch_only_if_the_power_was_cut_since():
     lie = ("lying-flush", 200, 9000)
     assert BEGAN_TWICE not in restarts("power-cut", heard=("n1", "n2"), lies=[lie])
     assert BEGAN_TWICE in restarts("power-cut", heard=("n1", "n2"))
@@ -161,15 +161,15 @@ def test_a_disk_that_lied_excuses_a_node_only_if_the_power_was_cut_since():
 
 
 @pytest.mark.parametrize(("lie", "cut", "apart_ms"), [((200, 295), 285, 14), ((200, 9000), 510, 10)])
-def test_a_power_cut_within_the_clock_error_excuses_a_repeated_epoch(lie, cut, apart_ms):
+def test_a_power_cut_within_the_clock_error_permits_a_repeated_epoch(lie, cut, apart_ms):
     """The epoch is begun at 300 and again at 500; the power is cut from `cut` to a millisecond later."""
     lies = [("lying-flush", *lie), ("power-cut", cut, cut + 5)]
-    for tolerance_s, excused in ((apart_ms / 1000, True), ((apart_ms - 1) / 1000, False)):
+    for tolerance_s, permitted in ((apart_ms / 1000, True), ((apart_ms - 1) / 1000, False)):
         found = restarts("kill", heard=("n1", "n2"), lies=lies, tolerance_s=tolerance_s)
-        assert (BEGAN_TWICE not in found) is excused
+        assert (BEGAN_TWICE not in found) is permitted
 
 
-def test_the_surviving_epoch_is_the_survivors_latest_not_its_highest():
+def test_the_surviving_epoch_is_the_final_primarys_latest_not_its_highest():
     script = Script(Mode.SEMI_SYNC, ("n1", "n2"), failover=Failover.MANUAL, degrades=True)
     script.elected("n1", 101, at=10, cause=Cause.BOOTSTRAP)
     script.write(0, at=50, entry=(101, 1), on=("n1", "n2"))
@@ -179,4 +179,4 @@ def test_the_surviving_epoch_is_the_survivors_latest_not_its_highest():
     script.injection("disk-loss", "n2", at=500, until=600)
     script.elected("n2", 202, at=700, log=(101, 1), heard=("n2",), cause=Cause.OPERATOR)
     script.final("n2", {"list-0": [0]})
-    assert judge(script, "n2")[0] == "unproved"
+    assert classify_loss(script, "n2")[0] == "unproved"

@@ -223,7 +223,7 @@ def test_a_new_primary_leaves_the_order_open_where_one_copy_is_enough():
     assert "showed" not in result_text(open_order)
 
 
-def test_the_order_of_set_elements_is_not_judged():
+def test_the_order_of_set_elements_is_not_checked():
     script = mixed_script(Mode.QUORUM)
     script.bootstrap()
     for offset in (1, 2, 3):

@@ -31,7 +31,7 @@ def test_damage_is_a_violation_unless_a_disk_caused_it(
     )
 
 
-def test_a_run_without_inspections_is_not_judged() -> None:
+def test_a_run_without_inspections_is_not_checked() -> None:
     run = Script().run()
     assert not Integrity().fits(run)
     assert not Integrity().check(run).applies

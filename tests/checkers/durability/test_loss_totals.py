@@ -64,5 +64,5 @@ def test_the_batch_size_of_loss_lookups_does_not_change_the_result(monkeypatch, 
     script.final("n2", {"list-0": [0]})
     result = Durability().check(script.run("n2"))
     assert result.statistics["permitted"] == 18
-    monkeypatch.setattr(classifier, "_AT_ONCE", at_once)
+    monkeypatch.setattr(classifier, "_BATCH_SIZE", at_once)
     assert Durability().check(script.run("n2")) == result

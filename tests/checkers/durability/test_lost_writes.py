@@ -1,4 +1,4 @@
-"""Losses and their rulings: for each clause one run that it excuses, and one that it does not."""
+"""The classification of lost writes. Each clause is tested with a permitted and a forbidden loss."""
 
 import pytest
 from msgspec.structs import replace
@@ -8,7 +8,7 @@ from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.events import Cause, Medium
 from harness.history.history import Outcome
 from harness.verdict import Verdict
-from tests.support.checkers.durability import check, judge
+from tests.support.checkers.durability import check, classify_loss
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 
 
@@ -142,7 +142,7 @@ def test_a_failed_final_read_is_inconclusive():
 
 
 def test_async_may_lose_a_suffix_in_a_failover():
-    status, text, result = judge(failover(Mode.ASYNC))
+    status, text, result = classify_loss(failover(Mode.ASYNC))
     assert status == "permitted"
     assert result.verdict is Verdict.PASSED
     assert "clause failover_suffix" in text
@@ -150,18 +150,18 @@ def test_async_may_lose_a_suffix_in_a_failover():
 
 
 def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
-    status, text, result = judge(failover(Mode.ASYNC, on=("n1", "n3")))
+    status, text, result = classify_loss(failover(Mode.ASYNC, on=("n1", "n3")))
     assert status == "forbidden"
     assert result.verdict is Verdict.FAILED
     assert "heard n3, which had the write" in text
 
 
 def test_async_may_lose_a_write_held_only_by_nodes_that_the_election_did_not_hear():
-    assert judge(failover(Mode.ASYNC, on=("n1", "n3"), heard=("n2",)))[0] == "permitted"
+    assert classify_loss(failover(Mode.ASYNC, on=("n1", "n3"), heard=("n2",)))[0] == "permitted"
 
 
 def test_async_may_not_lose_a_write_that_the_winner_had():
-    status, text, _ = judge(failover(Mode.ASYNC, on=("n1", "n2")))
+    status, text, _ = classify_loss(failover(Mode.ASYNC, on=("n1", "n2")))
     assert status == "forbidden"
     assert "n2 had the write when it became primary of epoch 2" in text
 
@@ -169,7 +169,7 @@ def test_async_may_not_lose_a_write_that_the_winner_had():
 def test_a_copy_made_after_the_election_was_not_heard_of():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=550)
-    assert judge(script)[0] == "permitted"
+    assert classify_loss(script)[0] == "permitted"
 
 
 def test_async_may_not_leave_a_hole_in_the_log():
@@ -179,7 +179,7 @@ def test_async_may_not_leave_a_hole_in_the_log():
         script.write(offset, at=100 + offset, entry=(1, offset), on=("n1", "n2"))
     script.elected("n2", 2, at=500, log=(1, 3), heard=("n2", "n3"))
     script.final("n2", {"list-0": [1, 3]})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "forbidden"
     assert "a hole in the log: offset 3 of epoch 1 survived" in text
 
@@ -193,7 +193,7 @@ def test_an_entry_that_a_failover_left_out_is_no_hole_though_a_later_one_was_wri
     script.write(3, at=300, entry=(1, 3), on=("n1",))
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [1, 3]})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert (status, "clause failover_suffix" in text) == ("permitted", True)
 
 
@@ -207,7 +207,7 @@ def test_async_may_not_lose_in_a_plain_restart(fault):
     script.elected("n1", 2, at=500, log=(1, 1), heard=("n1", "n2"))
     script.write(2, at=600, entry=(2, 3))
     script.final("n1", {"list-0": [0, 2]})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
     assert "n1 had the write when it became primary of epoch 2" in text
 
@@ -218,7 +218,7 @@ def test_async_may_not_forget_without_any_election():
     script.write(0, at=100, entry=(1, 1))
     script.write(1, at=200, entry=(1, 2))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
     assert "no election dropped the write" in text
 
@@ -231,20 +231,20 @@ def test_async_may_lose_with_the_primarys_disk():
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
     script.write(1, at=600, entry=(2, 1))
     script.final("n1", {"list-0": [1]})
-    status, text, result = judge(script, "n1")
+    status, text, result = classify_loss(script, "n1")
     assert status == "permitted"
     assert "clause primary_disk_lost" in text
     assert result.statistics["rpo_seconds"] == pytest.approx(0.199)
 
 
-def test_a_disk_lost_after_the_election_excuses_nothing():
+def test_a_disk_lost_after_the_election_permits_no_loss():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1))
     script.elected("n1", 2, at=500, log=(0, 0), heard=("n1", "n2"))
     script.injection("disk-loss", "n1", at=700, until=800)
     script.final("n1", {"list-0": []})
-    assert judge(script, "n1")[0] == "forbidden"
+    assert classify_loss(script, "n1")[0] == "forbidden"
 
 
 def test_a_stale_primary_may_not_accept_writes_after_its_successor_was_elected():
@@ -256,11 +256,11 @@ def test_a_stale_primary_may_not_accept_writes_after_its_successor_was_elected()
         script.stored("n1", (1, 2), at=505)
         script.append(1, at=called, returned=510, entry=(1, 2))
         script.final("n2", {"list-0": [0]})
-        assert judge(script)[0] == status
-    assert judged_with_manual_failover() == "permitted"
+        assert classify_loss(script)[0] == status
+    assert classify_with_manual_failover() == "permitted"
 
 
-def judged_with_manual_failover():
+def classify_with_manual_failover():
     script = Script(Mode.ASYNC, failover=Failover.MANUAL)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=("n1", "n2"))
@@ -268,7 +268,7 @@ def judged_with_manual_failover():
     script.stored("n1", (1, 2), at=505)
     script.append(1, at=504, returned=510, entry=(1, 2))
     script.final("n2", {"list-0": [0]})
-    return judge(script)[0]
+    return classify_loss(script)[0]
 
 
 def test_a_forked_epoch_may_be_lost_as_a_whole():
@@ -281,7 +281,7 @@ def test_a_forked_epoch_may_be_lost_as_a_whole():
     script.elected("n3", 3, at=300, log=(1, 1), heard=("n1", "n3"))
     script.write(2, at=310, entry=(3, 2), on=("n3",), by="n3")
     script.final("n3", {"list-0": [0, 2]})
-    assert judge(script, "n3")[0] == "permitted"
+    assert classify_loss(script, "n3")[0] == "permitted"
 
 
 def test_an_acknowledgement_newer_than_the_surviving_epoch_is_lost_for_no_reason():
@@ -291,7 +291,7 @@ def test_an_acknowledgement_newer_than_the_surviving_epoch_is_lost_for_no_reason
     script.elected("n2", 2, at=200, log=(1, 1), heard=("n2", "n3"))
     script.write(1, at=210, entry=(2, 2), on=("n2",), by="n2")
     script.final("n1", {"list-0": [0]})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
     assert "epoch 2 acknowledged the write, but the older epoch 1 survived" in text
 
@@ -302,13 +302,13 @@ def test_a_loss_is_unproved_if_elections_were_not_reported():
     script.write(0, at=100, entry=(1, 1))
     script.elected("n2", 3, at=200, log=(2, 5), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    assert judge(script)[0] == "unproved"
-    assert judge(script, "n2")[2].verdict is Verdict.INCONCLUSIVE
+    assert classify_loss(script)[0] == "unproved"
+    assert classify_loss(script, "n2")[2].verdict is Verdict.INCONCLUSIVE
     silent = Script(Mode.ASYNC)
     silent.bootstrap("n1")
     silent.write(0, at=100, entry=(1, 1))
     silent.final("n3", {"list-0": []})
-    assert judge(silent, "n3")[0] == "unproved"
+    assert classify_loss(silent, "n3")[0] == "unproved"
 
 
 # Modes with copies on several disks
@@ -329,7 +329,7 @@ class TestCopiesOnDisks:
         if "n2" in on:
             script = failover(mode, on=on, heard=("n3",), winner="n3")
         final_primary = "n3" if "n2" in on else "n2"
-        status, text, _ = judge(script, final_primary)
+        status, text, _ = classify_loss(script, final_primary)
         assert status == "forbidden"
         assert (f"{final_primary} had the write" if final_primary in on else "still held the write") in text
 
@@ -342,7 +342,7 @@ class TestCopiesOnDisks:
         winner = next(node for node in (*NODES[::-1],) if node not in on or mode is Mode.SYNC)
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
-        status, text, result = judge(script, winner)
+        status, text, result = classify_loss(script, winner)
         assert status == "permitted"
         assert "clause holders_disks_lost" in text
         assert result.statistics["rpo_seconds"] == pytest.approx(0.199 + 0.01 * (len(on) - 1))
@@ -356,18 +356,18 @@ class TestCopiesOnDisks:
         winner = on[0]
         script.elected(winner, 2, at=500, log=(0, 0), heard=(winner,))
         script.final(winner, {"list-0": []})
-        status, text, _ = judge(script, winner)
+        status, text, _ = classify_loss(script, winner)
         assert status == "forbidden"
         assert f"{on[-1]} still held the write" in text
 
-    def test_power_cuts_do_not_excuse_losing_flushed_writes(self, mode, on):
+    def test_power_cuts_do_not_permit_losing_flushed_writes(self, mode, on):
         script = Script(mode)
         script.bootstrap()
         script.write(0, at=100, entry=(1, 1), on=on)
         script.injection("power-cut", *NODES, at=300, until=400)
         script.elected("n1", 2, at=500, log=(0, 0), heard=("n1",))
         script.final("n1", {"list-0": []})
-        assert judge(script, "n1")[0] == "forbidden"
+        assert classify_loss(script, "n1")[0] == "forbidden"
 
     def test_an_operator_may_promote_a_node_that_lacks_the_write(self, mode, on):
         winner = next((node for node in NODES[::-1] if node not in on), None)
@@ -377,20 +377,20 @@ class TestCopiesOnDisks:
             script.events = [
                 event for event in script.events if event.at_ns != 200_500_000 or event.node != "n3"
             ]
-            status, _, _ = judge(script, winner)
+            status, _, _ = classify_loss(script, winner)
             assert status == "forbidden", "a member of the sync set that lacks it means too few copies"
             return
-        status, text, _ = judge(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
+        status, text, _ = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
         assert status == "permitted"
         assert "clause operator_promoted_non_holder" in text
 
     def test_an_operator_may_not_make_a_holder_forget(self, mode, on):
         winner = on[-1]
-        status, _, _ = judge(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
+        status, _, _ = classify_loss(failover(mode, on=on, winner=winner, cause=Cause.OPERATOR), winner)
         assert status == "forbidden"
 
 
-def test_a_write_with_too_few_copies_is_never_excused():
+def test_the_loss_of_a_write_with_too_few_copies_is_never_permitted():
     script = Script(Mode.QUORUM)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=("n1",))
@@ -399,7 +399,7 @@ def test_a_write_with_too_few_copies_is_never_excused():
     script.injection("disk-loss", "n1", at=300, until=800)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "forbidden"
     assert "fewer copies than guaranteed" in text
 
@@ -415,7 +415,7 @@ def test_a_copy_restored_after_a_wipe_must_survive_again():
         script.injection("disk-loss", "n1", at=420, until=480)
         script.elected("n3", 2, at=500, log=(0, 0), heard=("n3",))
         script.final("n3", {"list-0": []})
-        assert judge(script, "n3")[0] == status
+        assert classify_loss(script, "n3")[0] == status
 
 
 def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
@@ -427,7 +427,7 @@ def test_a_copy_in_a_snapshot_of_a_later_epoch_counts():
     script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n1", 3, at=500, log=(0, 0), heard=("n1",))
     script.final("n1", {"list-0": []})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
     assert "n3 still held the write" in text
 
@@ -440,21 +440,21 @@ def test_a_fault_that_took_a_while_may_have_acted_from_its_start():
     script.injection("disk-loss", "n1", "n2", at=300, until=480)
     script.elected("n3", 2, at=300.5, log=(0, 0), heard=("n3",))
     script.final("n3", {"list-0": []})
-    assert judge(script, "n3")[0] == "permitted"
+    assert classify_loss(script, "n3")[0] == "permitted"
 
 
 # Cut logs
 
 
-def test_a_copy_truncated_for_no_reason_excuses_no_loss():
+def test_a_copy_truncated_for_no_reason_permits_no_loss():
     script = failover(Mode.ASYNC, on=("n1", "n3"))
     script.truncated("n3", 1, 3, 3, at=450)
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "forbidden"
     assert "n3 truncated the write, and no election justified that" in text
 
 
-def test_a_copy_truncated_after_an_excused_election_counts_as_gone():
+def test_a_copy_truncated_after_a_valid_election_counts_as_gone():
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
@@ -464,12 +464,12 @@ def test_a_copy_truncated_after_an_excused_election_counts_as_gone():
     script.truncated("n2", 1, 2, 2, at=210)
     script.elected("n1", 3, at=300, log=(1, 1), heard=("n1", "n2"))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "permitted"
     assert "an operator promoted n3" in text
 
 
-def test_a_copy_truncated_after_a_wrong_election_excuses_no_loss():
+def test_a_copy_truncated_after_a_wrong_election_permits_no_loss():
     script = Script(Mode.SEMI_SYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
@@ -479,7 +479,7 @@ def test_a_copy_truncated_after_a_wrong_election_excuses_no_loss():
     script.truncated("n2", 1, 2, 2, at=210)
     script.elected("n1", 3, at=300, log=(1, 1), heard=("n1", "n2"))
     script.final("n1", {"list-0": [0]})
-    status, text, _ = judge(script, "n1")
+    status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
     assert "the election of n3 for epoch 2 heard n2" in text
 
@@ -507,8 +507,8 @@ def memory_run(
     return script
 
 
-def test_a_power_cut_of_replicas_excuses_no_loss_while_the_primarys_disk_is_intact():
-    status, text, _ = judge(memory_run())
+def test_a_power_cut_of_replicas_permits_no_loss_while_the_primarys_disk_is_intact():
+    status, text, _ = classify_loss(memory_run())
     assert status == "forbidden"
     assert "n1 still held the write, and n2 was elected without it" in text
 
@@ -526,13 +526,13 @@ def test_a_power_cut_of_replicas_excuses_no_loss_while_the_primarys_disk_is_inta
 def test_an_election_that_gave_up_on_the_primary_may_lose_writes_that_only_it_had(
     gives_up, gave_up_on, cut, expected
 ):
-    status, text, _ = judge(memory_run(gives_up=gives_up, gave_up_on=gave_up_on, cut=cut))
+    status, text, _ = classify_loss(memory_run(gives_up=gives_up, gave_up_on=gave_up_on, cut=cut))
     assert status == expected
     assert ("clause gave_up_on_primary" in text) is (expected == "permitted")
 
 
 def test_a_write_in_replica_memory_may_be_lost_with_the_power_and_the_primarys_disk():
-    status, text, result = judge(memory_run(wiped=("n1",)))
+    status, text, result = classify_loss(memory_run(wiped=("n1",)))
     assert status == "permitted"
     assert "clause unflushed_copies_lost" in text
     assert (
@@ -553,7 +553,7 @@ def test_a_copy_that_is_stored_and_lost_repeatedly_is_summarized_in_a_few_lines(
         script.stored("n2", (1, 2), at=at + 10)
     script.truncated("n2", 1, 2, 2, at=900)
     script.final("n3", {"list-0": [0]})
-    status, text, _ = judge(script, "n3")
+    status, text, _ = classify_loss(script, "n3")
     assert status == "forbidden"
     assert "n2 stored and lost the write again, 18 times" in text
     assert text.count("n2 held the write on disk") == 3
@@ -571,31 +571,31 @@ def test_an_election_that_gives_up_on_the_primary_must_hear_all_other_holders(ag
         script.stored("n2", (1, 2), at=410)
     script.elected("n5", 2, at=500, log=(1, 1), heard=("n3", "n4", "n5"), gave_up_on="n1")
     script.final("n5", {"list-0": [0]})
-    assert judge(script, "n5")[0] == status
+    assert classify_loss(script, "n5")[0] == status
 
 
 def test_a_write_in_replica_memory_may_not_be_lost_if_the_primary_was_heard():
-    assert judge(memory_run(heard=("n1", "n2")))[0] == "forbidden"
+    assert classify_loss(memory_run(heard=("n1", "n2")))[0] == "forbidden"
 
 
 def test_a_killed_replica_process_loses_nothing():
-    assert judge(memory_run(cut=()))[0] == "forbidden"
+    assert classify_loss(memory_run(cut=()))[0] == "forbidden"
 
 
 def test_a_write_flushed_before_the_power_cut_may_not_be_lost():
-    assert judge(memory_run(flushed_at=305))[0] == "forbidden"
-    assert judge(memory_run(flushed_at=420, cut=("n2",)))[0] == "forbidden", "it has the write again"
+    assert classify_loss(memory_run(flushed_at=305))[0] == "forbidden"
+    assert classify_loss(memory_run(flushed_at=420, cut=("n2",)))[0] == "forbidden", "it has the write again"
 
 
 def test_a_write_in_replica_memory_may_be_lost_with_all_disks():
-    status, text, _ = judge(memory_run(cut=(), wiped=("n1", "n2"), heard=("n3",)), "n3")
+    status, text, _ = classify_loss(memory_run(cut=(), wiped=("n1", "n2"), heard=("n3",)), "n3")
     assert status == "permitted"
     assert "clause holders_disks_lost" in text
 
 
 def test_a_flushed_copy_on_a_lost_disk_does_not_free_a_primary_that_was_not_heard():
     script = memory_run(cut=(), wiped=("n2",), flushed_at=305, heard=("n3",))
-    assert judge(script, "n3")[0] == "forbidden"
+    assert classify_loss(script, "n3")[0] == "forbidden"
 
 
 # Degraded acknowledgements
@@ -617,18 +617,18 @@ def degraded_run(*, later=(), covered=False, wiped=("n1",), cause=Cause.ELECTION
 
 
 def test_a_degraded_write_may_be_lost_with_the_copies_that_it_had():
-    status, text, result = judge(degraded_run())
+    status, text, result = classify_loss(degraded_run())
     assert status == "permitted"
     assert "marked as degraded" in text
     assert result.statistics["degraded"] == 1
 
 
-def test_losing_an_unrelated_disk_does_not_excuse_losing_a_degraded_write():
-    assert judge(degraded_run(wiped=("n3",)))[0] == "forbidden"
+def test_losing_an_unrelated_disk_does_not_permit_losing_a_degraded_write():
+    assert classify_loss(degraded_run(wiped=("n3",)))[0] == "forbidden"
 
 
 def test_later_copies_of_a_degraded_write_need_not_survive():
-    assert judge(degraded_run(later=("n3",), heard=("n2",)))[0] == "permitted"
+    assert classify_loss(degraded_run(later=("n3",), heard=("n2",)))[0] == "permitted"
 
 
 @pytest.mark.parametrize("degrades,degraded", [(True, False), (False, True), (False, False)])
@@ -641,13 +641,13 @@ def test_later_copies_of_a_write_must_survive_unless_it_was_validly_degraded(deg
     script.injection("disk-loss", "n1", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2",))
     script.final("n2", {"list-0": [0]})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "forbidden"
     assert "n3 still held the write, and n2 was elected without it" in text
 
 
 def test_an_election_that_hears_a_later_copy_of_a_degraded_write_must_keep_it():
-    assert judge(degraded_run(later=("n3",)))[0] == "forbidden"
+    assert classify_loss(degraded_run(later=("n3",)))[0] == "forbidden"
 
 
 def test_a_later_full_acknowledgement_covers_a_degraded_one():
@@ -671,7 +671,7 @@ def test_a_full_acknowledgement_in_the_next_epoch_covers_a_degraded_one():
 
 
 def test_an_operator_may_promote_a_node_that_missed_degraded_writes():
-    status, _, _ = judge(degraded_run(wiped=("n3",), cause=Cause.OPERATOR, heard=("n2",)))
+    status, _, _ = classify_loss(degraded_run(wiped=("n3",), cause=Cause.OPERATOR, heard=("n2",)))
     assert status == "permitted"
 
 
@@ -782,7 +782,7 @@ def test_the_rpo_of_writes_acknowledged_during_the_fault_counts_from_the_last_on
 
 
 def test_the_explanation_of_a_loss_is_in_time_order():
-    _, text, _ = judge(failover(Mode.ASYNC))
+    _, text, _ = classify_loss(failover(Mode.ASYNC))
     lines = text.splitlines()
     start = next(index for index, line in enumerate(lines) if "list-0=1 was acknowledged and is lost" in line)
     assert lines[start + 1 : start + 7] == [
@@ -797,7 +797,7 @@ def test_the_explanation_of_a_loss_is_in_time_order():
     ]
 
 
-def test_the_gravest_explanations_come_first_and_the_rest_is_counted():
+def test_the_most_severe_explanations_come_first_and_the_rest_is_counted():
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=100, entry=(1, 1), on=NODES)
@@ -832,7 +832,7 @@ def test_clocks_of_the_machines_may_differ_by_the_tolerance():
 def test_memory_does_not_count_where_disks_are_guaranteed():
     script = failover(Mode.ASYNC)
     script.stored("n3", (1, 3), at=300, medium=Medium.MEMORY)
-    assert judge(script)[0] == "permitted"
+    assert classify_loss(script)[0] == "permitted"
 
 
 def test_an_acknowledgement_that_names_no_node_is_attributed_to_the_epochs_primary():
@@ -842,13 +842,13 @@ def test_an_acknowledgement_that_names_no_node_is_attributed_to_the_epochs_prima
     script.injection("disk-loss", "n1", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "permitted"
     assert "acknowledged by n1 as offset 1" in text
     assert "clause primary_disk_lost" in text
 
 
-def test_a_lost_disk_plus_a_power_cut_is_excused_as_a_loss_of_unflushed_copies():
+def test_a_lost_disk_plus_a_power_cut_is_permitted_as_a_loss_of_unflushed_copies():
     script = Script(Mode.SEMI_SYNC_MEMORY)
     script.bootstrap()
     script.write(0, at=200, entry=(1, 1), on=("n1",), memory=("n2",))
@@ -856,12 +856,12 @@ def test_a_lost_disk_plus_a_power_cut_is_excused_as_a_loss_of_unflushed_copies()
     script.injection("power-cut", "n2", at=300, until=400)
     script.elected("n2", 2, at=500, log=(0, 0), heard=("n2", "n3"))
     script.final("n2", {"list-0": []})
-    status, text, _ = judge(script)
+    status, text, _ = classify_loss(script)
     assert status == "permitted"
     assert "clause unflushed_copies_lost" in text
 
 
-def test_a_disk_lost_within_the_clock_error_after_the_election_excuses_the_loss():
+def test_a_disk_lost_within_the_clock_error_after_the_election_permits_the_loss():
     for tolerance_s, figure in ((0.0, "forbidden"), (0.02, "permitted")):
         script = Script(Mode.SEMI_SYNC)
         script.bootstrap()
@@ -877,7 +877,7 @@ def test_a_disk_lost_within_the_clock_error_after_the_election_excuses_the_loss(
         )
 
 
-def test_the_survivors_error_about_a_missing_key_is_reported_with_the_loss():
+def test_the_final_primarys_error_about_a_missing_key_is_reported_with_the_loss():
     script = Script(reports=False)
     script.append(0, at=100)
     script.append(1, at=200, key="list-1")
@@ -888,5 +888,5 @@ def test_the_survivors_error_about_a_missing_key_is_reported_with_the_loss():
     script.op("peek", ("list-0",), at=STOPPED + 300, node="n1", value=[[]], error="no such table")
     result = check(script)
     assert (result.verdict, result.statistics["lost"]) == (Verdict.FAILED, 1)
-    assert result.summary.endswith("; in the end n1 says: no such table")
-    assert "in the end n1 says that list-0 does not exist: no such table" in result_text(result)
+    assert result.summary.endswith("; in the end n1 reports: no such table")
+    assert "in the end n1 reports that list-0 does not exist: no such table" in result_text(result)

@@ -71,7 +71,7 @@ def test_the_truncation_of_another_entry_at_the_same_offset_destroys_no_copy():
     assert outcomes(world) == {"permitted": 1}
 
 
-def test_an_election_is_not_blamed_for_what_its_ancestor_dropped():
+def test_an_election_is_not_at_fault_for_what_its_ancestor_dropped():
     """An operator promotes the blank n3. n1 inherits that log and is elected, so n2 truncates the write."""
     world = World(Mode.SEMI_SYNC)
     for step in (

@@ -60,7 +60,7 @@ class Recorded:
         return node_events.read(directory, NODES, system, ORIGIN)
 
 
-def judge(reported: Reported) -> tuple[Verdict, str]:
+def run_checker(reported: Reported) -> tuple[Verdict, str]:
     script = Script(Mode.QUORUM)
     script.events = list(reported.events)
     result = Retention().check(script.run(clock_error_ns=reported.clock_error_ns))
@@ -83,7 +83,7 @@ def test_durable_entries_are_checked_across_reboots_that_reset_the_clock(tmp_pat
     ]
     assert times == [pytest.approx(ms(at), abs=ms(2)) for at in wanted]
     assert reported.clock_error_ns <= ms(2)
-    assert judge(reported) == (Verdict.PASSED, "all durable entries survived 2 restarts")
+    assert run_checker(reported) == (Verdict.PASSED, "all durable entries survived 2 restarts")
 
 
 def test_entries_missing_after_the_second_reboot_are_a_violation(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_entries_missing_after_the_second_reboot_are_a_violation(tmp_path: Path)
     recorded.starts(1, 9)
     recorded.stores(1, 10, 20)
     recorded.starts(2, 15)
-    assert judge(recorded.reported(tmp_path)) == (
+    assert run_checker(recorded.reported(tmp_path)) == (
         Verdict.FAILED,
         "of 2 restarts, 1 lost durable entries",
     )

@@ -10,7 +10,7 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms
 
 
-def judge(script, *, strangers=False, **fields):
+def run_checker(script, *, strangers=False, **fields):
     return Retention().check(script.run(strangers=strangers, **fields))
 
 
@@ -32,8 +32,8 @@ def explanation(last, *, epoch=1, identity="disk a"):
 
 
 @pytest.mark.parametrize("last", [0, 5, 8])
-def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
-    result = judge(explanation(last))
+def test_a_restarted_node_that_lacks_a_durable_entry_is_a_violation(last):
+    result = run_checker(explanation(last))
     assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
     assert finding.title == "n2 started without entry 9 of epoch 1, which had been on its disk"
@@ -43,7 +43,7 @@ def test_a_restarted_node_that_lacks_a_durable_entry_is_blamed(last):
 
 @pytest.mark.parametrize("last", [9, 10, 12])
 def test_a_restarted_node_with_all_its_durable_entries_passes(last):
-    result = judge(explanation(last))
+    result = run_checker(explanation(last))
     assert (result.verdict, result.summary) == (
         Verdict.PASSED,
         "all durable entries survived 1 restart",
@@ -56,23 +56,23 @@ def test_entries_reported_again_at_the_restart_do_not_hide_missing_ones():
     script.stored("n2", (1, 1), last=9, at=2)
     script.stored("n2", (1, 1), last=5, at=500)
     report_start(script, 5, at=500)
-    assert judge(script).verdict is Verdict.FAILED
+    assert run_checker(script).verdict is Verdict.FAILED
 
 
 def test_an_entry_of_another_epoch_does_not_replace_a_durable_one():
-    assert judge(explanation(9, epoch=3)).verdict is Verdict.FAILED
+    assert run_checker(explanation(9, epoch=3)).verdict is Verdict.FAILED
 
 
 def test_a_node_with_a_new_disk_need_not_retain_entries():
-    assert judge(explanation(0, identity="disk b")).verdict is Verdict.PASSED
+    assert run_checker(explanation(0, identity="disk b")).verdict is Verdict.PASSED
 
 
 def test_truncated_entries_need_not_be_retained():
     script = explanation(6)
     script.truncated("n2", 1, 7, 9, at=100)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
     script.stored("n2", (3, 7), at=101)
-    result = judge(script)
+    result = run_checker(script)
     assert result.findings[0].title == "n2 started without entry 7 of epoch 3, which had been on its disk"
 
 
@@ -80,33 +80,33 @@ def test_the_log_reported_at_a_restart_must_be_retained_from_then_on():
     script = explanation(8)
     script.stored("n2", (1, 1), last=8, at=500)
     report_start(script, 8, at=900)
-    assert len(judge(script).findings) == 1
+    assert len(run_checker(script).findings) == 1
 
 
-def test_retention_is_not_judged_without_reports():
+def test_retention_is_not_checked_without_node_events():
     script = explanation(0)
     script.reports = False
-    assert "not applicable" in judge(script).summary
+    assert "not applicable" in run_checker(script).summary
 
 
-def test_a_faulty_disk_excuses_missing_entries():
+def test_a_faulty_disk_permits_missing_entries():
     script = explanation(0)
     script.injection("lying-flush", "n2", at=50, until=60)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize("fault", ["lying-flush", "kill", "power-cut", "flush-error", "bit-rot"])
-def test_other_faults_and_faults_of_other_nodes_excuse_no_missing_entry(fault):
+def test_other_faults_and_faults_of_other_nodes_permit_no_missing_entry(fault):
     script = explanation(0)
     script.injection(fault, "n1" if fault == "lying-flush" else "n2", at=50, until=60)
-    assert judge(script).verdict is Verdict.FAILED
+    assert run_checker(script).verdict is Verdict.FAILED
 
 
 def test_rot_may_only_be_taken_for_a_torn_tail_when_the_power_was_cut():
     script = explanation(8)
     script.injection("bit-rot", "n2", at=50, until=60)
     script.injection("power-cut", "n2", at=70, until=80)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
 
 
 def refusing(*faults, strangers=False, **fields):
@@ -114,12 +114,12 @@ def refusing(*faults, strangers=False, **fields):
     for fault, node in faults:
         script.injection(fault, node, at=600, until=610)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
-    return judge(script, strangers=strangers, **fields)
+    return run_checker(script, strangers=strangers, **fields)
 
 
 def test_refusing_a_real_disk_is_inconclusive_since_others_may_have_damaged_it():
     assert refusing(strangers=True).verdict is Verdict.INCONCLUSIVE
-    assert judge(explanation(0), strangers=True).verdict is Verdict.FAILED
+    assert run_checker(explanation(0), strangers=True).verdict is Verdict.FAILED
 
 
 def test_refusing_a_sealed_disk_is_a_violation_unless_a_fault_damaged_it():
@@ -145,7 +145,7 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
     )
 
 
-def test_a_node_that_refuses_a_sound_disk_is_blamed():
+def test_a_node_that_refuses_a_sound_disk_is_a_violation():
     for result in (refusing(), refusing(("bit-rot", "n1"), ("power-cut", "n2"))):
         (finding,) = result.findings
         assert finding.title == "n2 refused its disk, though no fault had damaged it"
@@ -157,9 +157,9 @@ def test_a_node_may_refuse_a_damaged_disk(fault):
     assert refusing((fault, "n2")).verdict is Verdict.PASSED
 
 
-def test_a_fault_within_the_clock_error_excuses_the_node():
+def test_a_fault_within_the_clock_error_permits_the_missing_entry():
     script = explanation(9)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
     script.injection("bit-rot", "n2", at=905, until=950)
-    assert judge(script).verdict is Verdict.FAILED
-    assert judge(script, clock_error_ns=ms(6)).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.FAILED
+    assert run_checker(script, clock_error_ns=ms(6)).verdict is Verdict.PASSED

@@ -1,11 +1,11 @@
-"""An operator who follows the runbook excuses no loss of what he could have kept."""
+"""A promotion by the runbook does not permit the loss of a write that the operator could have kept."""
 
 import pytest
 
 from harness.api import runbook
 from harness.api.contract import Failover, Mode
 from harness.api.events import Cause
-from tests.support.checkers.durability import judge
+from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script
 
 COPIES = {
@@ -18,7 +18,7 @@ COPIES = {
 }
 
 
-def judge_rescue(mode, *, wiped, reached=NODES, reports=True):
+def classify_rescue(mode, *, wiped, reached=NODES, reports=True):
     """A run that loses the disks `wiped`; an operator then promotes n3, which has not the last write."""
     script = Script(mode, reports=reports)
     script.bootstrap()
@@ -29,13 +29,13 @@ def judge_rescue(mode, *, wiped, reached=NODES, reports=True):
     script.rescue("n3", reached)
     script.elected("n3", 2, at=STOPPED + 11, log=(1, 2), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [0]})
-    return judge(script, "n3")
+    return classify_loss(script, "n3")
 
 
 @pytest.mark.parametrize("reports", [True, False])
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_write_held_by_a_node_that_the_operator_reached_may_not_be_lost(mode, reports):
-    ruling, text, _ = judge_rescue(mode, wiped=COPIES[mode][1:], reports=reports)
+    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reports=reports)
     assert ruling == "forbidden"
     if reports and mode is not Mode.SYNC:
         assert "promoted n3 as the most advanced, but n1 had the write" in text
@@ -43,21 +43,21 @@ def test_a_write_held_by_a_node_that_the_operator_reached_may_not_be_lost(mode, 
 
 @pytest.mark.parametrize("mode", [mode for mode in Mode if "n3" not in COPIES[mode]])
 def test_a_write_held_only_by_nodes_that_the_operator_could_not_reach_may_be_lost(mode):
-    ruling, text, _ = judge_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"))
+    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"))
     assert ruling == "permitted"
     assert ("failover_suffix" if mode is Mode.ASYNC else "operator_promoted_non_holder") in text
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_losing_all_holders_disks_excuses_the_loss_under_the_runbook(mode):
-    ruling, text, _ = judge_rescue(mode, wiped=COPIES[mode])
+def test_losing_all_holders_disks_permits_the_loss_under_the_runbook(mode):
+    ruling, text, _ = classify_rescue(mode, wiped=COPIES[mode])
     assert ruling == "permitted"
     assert ("primary_disk_lost" if mode is Mode.ASYNC else "holders_disks_lost") in text
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.QUORUM])
-def test_without_reports_a_loss_is_permitted_if_the_operator_reached_no_holder(mode):
-    ruling, _, _ = judge_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
+def test_without_node_events_a_loss_is_permitted_if_the_operator_reached_no_holder(mode):
+    ruling, _, _ = classify_rescue(mode, wiped=COPIES[mode][1:], reached=("n2", "n3"), reports=False)
     assert ruling == "permitted"
 
 

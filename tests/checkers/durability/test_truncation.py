@@ -13,7 +13,7 @@ from tests.support.checkers.recorded_runs import Script, ms, result_text
 from tests.support.effort import size
 
 
-def judge(script, **fields):
+def run_checker(script, **fields):
     return Truncation().check(script.run(**fields))
 
 
@@ -30,14 +30,14 @@ def failover(*, has=2, primary="n2"):
 def test_entries_that_the_primary_holds_must_not_be_truncated():
     script = failover(has=3)
     script.truncated("n1", 1, 2, 4, at=200, follows=2)
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.FAILED
     (finding,) = result.findings
-    assert finding.title == "n1 cut off 2 acknowledged writes that its primary n2 held"
+    assert finding.title == "n1 truncated 2 acknowledged writes that its primary n2 held"
     assert finding.lines == (
         "0.021 s: list-0=2 was acknowledged as offset 2 of epoch 1",
         "0.100 s: n2 became primary of epoch 2; its log ended with offset 3 of epoch 1",
-        "0.200 s: n1 cut off offsets 2 to 4 of epoch 1",
+        "0.200 s: n1 truncated offsets 2 to 4 of epoch 1",
     )
     assert result.summary == "of 1 truncation, 1 removed what the current primary held"
     assert result.statistics == {"cuts": 1, "wrong": 1, "unproved": 0}
@@ -47,7 +47,7 @@ def test_entries_that_the_new_primary_wrote_must_not_be_truncated():
     script = failover()
     script.write(5, at=150, entry=(2, 3), by="n2", on=("n2", "n3"))
     script.truncated("n3", 2, 3, 3, at=200, follows=2)
-    (finding,) = judge(script).findings
+    (finding,) = run_checker(script).findings
     assert finding.lines[0] == "0.100 s: n2 became primary of epoch 2; its log ended with offset 2 of epoch 1"
     assert finding.lines[1] == "0.151 s: list-0=5 was acknowledged as offset 3 of epoch 2"
 
@@ -55,28 +55,28 @@ def test_entries_that_the_new_primary_wrote_must_not_be_truncated():
 def test_entries_that_the_primary_lacks_may_be_truncated():
     script = failover()
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
-    result = judge(script)
+    result = run_checker(script)
     assert (result.verdict, result.applies) == (Verdict.PASSED, True)
     assert result.summary == "of 1 truncation, none removed what the current primary held"
 
 
-def test_a_truncation_is_judged_against_the_primary_that_the_node_then_followed():
+def test_a_truncation_is_checked_against_the_primary_that_the_node_then_followed():
     script = failover()
     script.stored("n3", (1, 1), last=4, at=60)
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     script.elected("n3", 3, at=300, log=(1, 4), cause=Cause.OPERATOR)
     script.final("n3", {"list-0": [1, 2, 3, 4]})
-    assert judge(script, final_primary="n3").verdict is Verdict.PASSED
+    assert run_checker(script, final_primary="n3").verdict is Verdict.PASSED
     script.truncated("n1", 1, 3, 4, at=400, follows=3)
-    assert judge(script, final_primary="n3").statistics == {"cuts": 2, "wrong": 1, "unproved": 0}
+    assert run_checker(script, final_primary="n3").statistics == {"cuts": 2, "wrong": 1, "unproved": 0}
 
 
 def test_entries_not_yet_acknowledged_may_be_truncated():
     script = failover(has=5)
     script.append(5, at=50, returned=201, entry=(1, 5))
     script.truncated("n1", 1, 5, 6, at=200, follows=2)
-    assert judge(script).verdict is Verdict.PASSED
-    assert judge(script, clock_error_ns=ms(2)).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(script).verdict is Verdict.PASSED
+    assert run_checker(script, clock_error_ns=ms(2)).verdict is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("follows", [7, None])
@@ -84,17 +84,17 @@ def test_a_truncation_is_inconclusive_if_the_primarys_log_is_unknown(follows):
     script = failover()
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     script.truncated("n3", 1, 3, 4, at=210, follows=follows)
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "not known: the log of its primary" in result_text(result)
-    assert result.summary.endswith("; 1 undecided")
+    assert result.summary.endswith("; 1 inconclusive")
 
 
 def test_an_election_that_was_not_reported_hides_what_a_primary_began_with():
     script = failover()
     script.elected("n3", 5, at=300, log=(4, 9))
     script.truncated("n1", 1, 3, 4, at=400, follows=5)
-    assert judge(script).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(script).verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_truncation_is_inconclusive_if_its_epoch_was_begun_twice():
@@ -102,34 +102,38 @@ def test_a_truncation_is_inconclusive_if_its_epoch_was_begun_twice():
         script = failover(has=4)
         script.elected(again, 2, at=150, log=(1, 1), cause=Cause.OPERATOR)
         script.truncated("n1", 1, 2, 4, at=200, follows=2)
-        assert judge(script).verdict is Verdict.INCONCLUSIVE
+        assert run_checker(script).verdict is Verdict.INCONCLUSIVE
 
 
 def test_writes_that_do_not_name_their_entry_may_have_been_cut_off():
     script = failover()
     script.append(9, at=60)
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
-    assert judge(script).verdict is Verdict.PASSED
+    assert run_checker(script).verdict is Verdict.PASSED
     script.truncated("n3", 2, 3, 3, at=210, follows=2)
-    result = judge(script)
+    result = run_checker(script)
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "not known: whether the writes were acknowledged by then" in result_text(result)
 
 
-def test_the_summary_says_why_truncations_are_not_judged():
+def test_the_summary_says_why_truncations_are_not_checked():
     script = failover()
-    result = judge(script)
-    assert (result.applies, result.summary) == (False, "not applicable: no node reported that it cut its log")
+    result = run_checker(script)
+    assert (result.applies, result.summary) == (
+        False,
+        "not applicable: no node reported that it truncated its log",
+    )
     script.truncated("n1", 1, 1, 4, at=200)
-    result = judge(script)
+    result = run_checker(script)
     assert not result.applies
     assert (
-        result.summary == "not applicable: nodes that cut their logs do not report which primary they follow"
+        result.summary
+        == "not applicable: nodes that truncate their logs do not report which primary they follow"
     )
     script.reports = False
-    result = judge(script)
+    result = run_checker(script)
     assert not result.applies
-    assert result.summary == "not applicable: the system does not report what it cuts off its logs"
+    assert result.summary == "not applicable: the system does not report truncations of its logs"
 
 
 def test_violations_are_reported_before_unproved_truncations():
@@ -137,7 +141,7 @@ def test_violations_are_reported_before_unproved_truncations():
     for at in range(20):
         script.truncated("n3", 1, 3, 4, at=200 + at, follows=7)
     script.truncated("n1", 1, 1, 4, at=300, follows=2)
-    result = judge(script)
+    result = run_checker(script)
     assert len(result.findings) == 10
     assert result.findings[0].verdict is result.verdict is Verdict.FAILED
 
@@ -150,7 +154,7 @@ def test_truncation_verdicts_match_a_model_that_knows_every_log(mode):
         world = World(mode)
         for _ in range(draw.randrange(20, 90)):
             world.step(draw.choice(STEPS), draw.randrange(4), draw.randrange(16))
-        result = judge(world.script, final_primary=world.finish())
+        result = run_checker(world.script, final_primary=world.finish())
         assert result.statistics.get("wrong", 0) == world.wrong_cuts(), result_text(result)
         assert result.statistics.get("unproved", 0) == 0, result_text(result)
         cuts += len(world.cuts)

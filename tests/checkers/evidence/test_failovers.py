@@ -14,17 +14,17 @@ from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 
 def failover_pairs(run):
-    return [(each.former, each.successor) for each in failovers(run) if each.inconclusive_finding is None]
+    return [(each.former, each.successor) for each in failovers(run) if each.why_inconclusive is None]
 
 
-def doubts(run):
-    return [each.inconclusive_finding for each in failovers(run) if each.inconclusive_finding is not None]
+def inconclusive_reasons(run):
+    return [each.why_inconclusive for each in failovers(run) if each.why_inconclusive is not None]
 
 
 def reported_failover(
     *, acked=390, until=900, at=500, heard=("n2", "n3"), cause=Cause.ELECTION, fault="kill"
 ):
-    """n1 acknowledges until `acked`, a fault strikes it at 400 ms, and n2 becomes the primary."""
+    """n1 acknowledges until `acked`, a fault targets it at 400 ms, and n2 becomes the primary."""
     script = Script(Mode.ASYNC)
     script.bootstrap()
     script.write(0, at=acked, entry=(1, 1), on=NODES)
@@ -37,7 +37,7 @@ def reported_failover(
 
 
 def unreported_run(*acks, fault="kill", until=None, **fields):
-    """The first node that acknowledges is struck at 400 ms; acknowledgements are (time, node)."""
+    """The first node that acknowledges gets a fault at 400 ms; acknowledgements are (time, node)."""
     script = Script(Mode.ASYNC, reports=False)
     for value, (at, node) in enumerate(acks):
         script.append(value, at=at, by=node)
@@ -56,13 +56,13 @@ def test_a_promotion_while_the_primary_is_up_is_no_failover():
     for fields in ({"fault": None}, {"at": 950}, {"fault": "slow"}):
         run = reported_failover(cause=Cause.OPERATOR, heard=("n2",), **fields).run("n2")
         assert failover_pairs(run) == []
-        assert "nothing shows that n1 was away when n2 became the primary" in doubts(run)
+        assert "nothing shows that n1 was unavailable when n2 became the primary" in inconclusive_reasons(run)
     assert failover_pairs(reported_failover(cause=Cause.OPERATOR, heard=("n2",)).run("n2")) == [("n1", "n2")]
 
 
 def test_an_election_that_heard_the_former_primary_is_no_failover():
     run = reported_failover(fault=None, heard=NODES).run("n2")
-    assert failover_pairs(run) == [] and doubts(run)
+    assert failover_pairs(run) == [] and inconclusive_reasons(run)
 
 
 def test_a_failover_counts_only_if_writes_were_acknowledged_shortly_before_the_fault():
@@ -71,7 +71,9 @@ def test_a_failover_counts_only_if_writes_were_acknowledged_shortly_before_the_f
     script.injection("kill", "n1", at=1200)
     script.append(1, at=1500, by="n2")
     script.final("n2", {"list-0": [0, 1]})
-    assert doubts(script.run("n2")) == ["nothing had been acknowledged in the last 1 s before the fault"]
+    assert inconclusive_reasons(script.run("n2")) == [
+        "nothing had been acknowledged in the last 1 s before the fault"
+    ]
 
 
 def test_a_partition_that_blocks_writes_before_the_kill_counts_as_part_of_the_fault():
@@ -104,7 +106,9 @@ def test_a_failover_counts_only_if_the_new_primary_acknowledges_a_write():
     script.injection("kill", "n1", at=400, until=900)
     script.elected("n2", 2, at=500, log=(1, 1), heard=("n2", "n3"))
     script.final("n2", {"list-0": [0]})
-    assert doubts(script.run("n2", recovered=None)) == ["n2 acknowledged nothing as the primary"]
+    assert inconclusive_reasons(script.run("n2", recovered=None)) == [
+        "n2 acknowledged nothing as the primary"
+    ]
     assert failover_pairs(script.run("n2", recovered=True)) == [("n1", "n2")]
 
 
@@ -122,7 +126,7 @@ def test_two_consecutive_failovers_both_count():
     assert failover_pairs(script.run("n3")) == [("n1", "n2"), ("n2", "n3")]
 
 
-def test_without_reports_a_change_of_the_acknowledging_node_shows_a_failover():
+def test_without_node_events_a_change_of_the_acknowledging_node_shows_a_failover():
     assert failover_pairs(unreported_run((390, "n1"), (700, "n2"))) == [("n1", "n2")]
     assert failover_pairs(unreported_run((390, "n1"), (700, "n2"), until=600)) == [], (
         "n1 was back before that"
@@ -131,7 +135,7 @@ def test_without_reports_a_change_of_the_acknowledging_node_shows_a_failover():
     assert failover_pairs(unreported_run((390, "n1"), (700, "n1"), final_primary="n1")) == []
 
 
-def test_without_reports_a_former_primary_that_leads_again_may_have_kept_its_own_log():
+def test_without_node_events_a_former_primary_that_leads_again_may_have_kept_its_own_log():
     run = unreported_run((390, "n1"), (700, "n2"), (950, "n1"), until=900, final_primary="n1")
     assert failover_pairs(run) == []
 

@@ -1,4 +1,4 @@
-"""An explanation says of each fault only what the evidence shows, and leaves out no fault that destroyed a copy."""
+"""An explanation describes only proven effects of faults, and includes every fault that destroyed a copy."""
 
 import pytest
 from msgspec.structs import replace

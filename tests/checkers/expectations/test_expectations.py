@@ -310,7 +310,7 @@ def test_the_finding_says_why_no_failover_was_shown():
     switched = quiet()
     switched.elected("n2", 2, at=500, log=(1, 1), heard=NODES)
     text = result_text(check(switched, {"failover": "shown"}, "n2"))
-    assert "n2 had taken over from n1 by 0.500 s, but nothing shows that n1 was away" in text
+    assert "n2 had taken over from n1 by 0.500 s, but nothing shows that n1 was unavailable" in text
 
 
 def test_the_truncated_expectation_needs_a_reported_truncation():

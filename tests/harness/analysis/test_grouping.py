@@ -119,7 +119,7 @@ def test_a_primary_is_called_isolated_only_if_it_reached_no_replica(unreached, s
     times = {step.text: step.at_ns for step in cause.steps}
     assert f"n1 acknowledges list-0={cause.lost_write}" in times
     assert cause.lost_ns == times["n3 acknowledges writes in place of n1"]
-    assert ("cut off from all replicas" in cause.sentence) is (len(unreached) == 2)
+    assert ("isolated from all replicas" in cause.sentence) is (len(unreached) == 2)
     assert ("2 writes were acknowledged while too few" in "".join(cause.consequences)) is (
         len(unreached) == 2
     )

@@ -8,7 +8,7 @@ def check(script, final_primary="n1", **fields):
     return Durability().check(script.run(final_primary, **fields))
 
 
-def judge(script, final_primary="n2"):
+def classify_loss(script, final_primary="n2"):
     result = check(script, final_primary)
     assert result.statistics["lost"] == 1
     (status,) = (name for name in ("permitted", "forbidden", "unproved") if result.statistics[name])

@@ -1,5 +1,6 @@
-"""The one runner. It takes the runs of any suite, and has the journal, the budget, retries and shrinking.
+"""Runs many scenarios as one batch, with a journal, a time budget, retries and shrinking.
 
-A *suite* is a source of scenarios. A *batch* is one execution of a suite, with a directory of its own. A *test
-case* is one row of a batch's result: the runs that answer one question, such as one mode under one fault.
+A *suite* decides which scenarios to run. A *batch* is one execution of a suite, and has its own directory. A *test
+case* is one row of a batch's result. It consists of the runs that test the same thing, such as one replication
+mode under one fault.
 """

@@ -1,7 +1,7 @@
-"""Makes one run, within its time limit and the rest of the budget.
+"""Executes a single run of a batch, within the run's time limit and the batch's remaining budget.
 
-A run is an `acked run` process, so a crash or a hang is an `error` of that run only. A simulation goes to a worker
-instead, if it needs no directory or if the workers are on other hosts.
+Each run is a separate `acked run` process, so a crash or a hang gives only that run the verdict `error`. A
+simulated run is sent to a worker process instead if it needs no directory, or if the workers are on other hosts.
 """
 
 import asyncio
@@ -36,10 +36,10 @@ from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict, exit_code, merge
 
 GRACE_S = 60.0
-"""The time that a run gets beyond its scenario's limits, for start-up, healing and analysis on a busy host."""
+"""Extra time beyond the scenario's own limits, for startup, healing and analysis on a busy host."""
 
 STOP_S = 20.0
-"""A run that is out of time gets at most this long to heal its faults and judge its record."""
+"""The maximum time that a timed-out run gets to heal its faults and analyze its recording."""
 
 Command = Callable[[Path, Path], Sequence[str]]
 """Takes a scenario file and a run directory, and returns the argv of the run's process."""
@@ -51,9 +51,10 @@ def acked_run(scenario: Path, directory: Path) -> Sequence[str]:
 
 
 class Attempts:
-    """Makes runs. `hosts` are the options for runs whose machines are on the user's hosts.
+    """Executes runs, without retrying them.
 
-    With `remote` workers, all simulations go there.
+    `hosts` are the command-line options for runs on the user's hosts. If `remote` workers are given, they execute
+    all simulations.
     """
 
     def __init__(
@@ -69,7 +70,10 @@ class Attempts:
         self._remote, self._workers = remote is not None, remote or LocalWorkers()
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
-        """Make a run in `directory`. After `left_s` it is interrupted, and after its own limit it is an error."""
+        """Execute a run in `directory`.
+
+        The run is interrupted after `left_s`. If it exceeds its own time limit first, its verdict is `error`.
+        """
         scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
@@ -94,12 +98,12 @@ class Attempts:
         return replace(entry, hung=hung, features=features, digest=digest)
 
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
-        """Simulate a run only for its recording, without reports. Raises AckedError or OSError."""
+        """Simulate a run and save its recording, but write no reports. Raises AckedError or OSError."""
         request = SimulationRequest(scenario=scenario, limit_s=_limit_s(scenario), with_files=True)
         _unpack((await self._simulate(request, left_s))[0], directory)
 
     async def close(self) -> None:
-        """Let go of the workers."""
+        """Release the workers."""
         await self._workers.close()
 
     async def _in_worker(
@@ -121,7 +125,7 @@ class Attempts:
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
         """Return the worker's reply, and whether the run hung."""
         hung, failure = False, None
-        # A cluster may queue the run, and times it itself.
+        # A Dask cluster may queue the run, so the remote worker enforces the time limit.
         limit_s = math.inf if self._remote else request.limit_s
         try:
             async with asyncio.timeout(min(limit_s, left_s)):
@@ -153,12 +157,12 @@ class Attempts:
 
 
 def scenario_file_of(directory: Path) -> Path:
-    """Return the file beside a run's directory that has its scenario."""
+    """Return the path of a run's scenario file, which is next to the run's directory."""
     return directory.with_name(f"{directory.name}.yaml")
 
 
 def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds: float) -> JournalEntry:
-    """Return the journal's entry of a run that has just ended."""
+    """Return the journal entry for a run that has just ended."""
     entry = JournalEntry(
         test_case=planned.test_case,
         started=datetime.now(UTC) - timedelta(seconds=seconds),
@@ -176,7 +180,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
 
 
 def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
-    """Return the entry of a run that was judged just before the batch was killed, if there is one."""
+    """Return the journal entry for a run that saved its results just before the batch was killed, or None."""
     with contextlib.suppress(DamagedError):
         summary = summarise(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
         entry = entry_of(planned, summary, directory, summary.seconds)
@@ -186,7 +190,10 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
 
 
 def _revise_reports(directory: Path, summary: RunSummary) -> None:
-    """Give a run's directory the verdict of its test case. The run itself can't know that it was a missed control."""
+    """Rewrite a run's results and report with the verdict that the batch gave it.
+
+    The verdicts differ if the run is a known-bad configuration that lost no writes. Only the batch knows that.
+    """
     result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
@@ -202,7 +209,7 @@ def _limit_s(scenario: Scenario) -> float:
 
 
 def _hung(limit_s: float) -> str:
-    return f"the run had not ended after {limit_s:.0f} s"
+    return f"the run did not finish within {limit_s:.0f} s"
 
 
 def _save_scenario(scenario: Scenario, path: Path) -> None:
@@ -222,10 +229,10 @@ def _unpack(reply: SimulationReply, directory: Path) -> None:
 def _result(
     scenario: Scenario, directory: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
 ) -> RunResult:
-    """Return the result that a run recorded, or an error if its end contradicts that result.
+    """Return the result that a run recorded, or an error if the way its process ended contradicts that result.
 
-    A recorded violation stands, whatever happened to the process afterwards. So does the result of a process that
-    an interrupt or the budget has killed.
+    A recorded violation is always kept, whatever happened to the process afterward. The recorded result is also
+    kept if the batch killed the process because of an interrupt or the budget.
     """
     result, why = _recorded(directory)
     cut_short = ended.stopped and not hung
@@ -246,7 +253,7 @@ def _result(
     elif ended.returncode < 0:
         why = f"killed by signal {-ended.returncode}"
     elif result is not None:
-        why = f"exit status {ended.returncode} does not fit its result, {result.verdict}"
+        why = f"exit status {ended.returncode} does not match the recorded verdict, {result.verdict}"
     else:
         why = f"exit status {ended.returncode}, {why}"
     return unchecked_result(scenario, error=": ".join(filter(None, (why, workers.last_lines(job.stderr)))))

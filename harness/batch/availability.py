@@ -1,13 +1,10 @@
-"""Tries this host before a batch of runs, so that a lack is reported once and not by every run.
+"""Checks which backends, scenarios and faults can run on this host.
 
-`acked doctor` shows the same checks, so the two agree.
+A batch runs these checks before it starts, so that a missing prerequisite is reported once instead of by every
+run. `acked doctor` uses the same checks, and fuzzing uses them to leave out unsupported faults.
 
-Finds out on which backends a fault or a scenario works on this host, by asking the machines.
-
-Each backend is tried in a child process, because `enter` may move a process into other namespaces for good.
-Nothing contacts the user's hosts or virtual machines.
-
-Adapts a search to its machines, which are simulated or run real processes.
+Each backend is checked in a child process, because `Backend.enter` may move a process into other namespaces
+permanently. The checks never contact the user's hosts or virtual machines.
 """
 
 import asyncio
@@ -42,7 +39,7 @@ LEAST_FREE_BYTES = 16 << 20
 
 
 def require_host(backends: Iterable[str], results: Path) -> None:
-    """Raise an AckedError with the fix, unless these backends can run here and save in `results`."""
+    """Raise an AckedError that explains the fix, unless the backends can run here and write to `results`."""
     for name in dict.fromkeys(backends):
         backend = plugins.make(Backend, name)
         backend.refuse_directory(results)
@@ -52,7 +49,7 @@ def require_host(backends: Iterable[str], results: Path) -> None:
 
 
 def trial_directory(results: Path) -> Scratch:
-    """Return a temporary directory in `results`, or where that would be made. Raises an AckedError."""
+    """Return a temporary directory in `results` or its nearest existing parent. Raises AckedError."""
     with files.explain_write_errors(results, ELSEWHERE):
         try:
             place = next(filter(os.path.lexists, (results, *results.parents)), results).absolute()
@@ -65,18 +62,18 @@ def trial_directory(results: Path) -> Scratch:
 
 
 Subject = Scenario | tuple[Capability, ...]
-"""A scenario, or the capabilities of machines that a fault needs."""
+"""The thing to check: a scenario, or the capabilities that a fault needs."""
 
 
 class BackendSupport(Struct, frozen=True):
-    """Whether something works on one backend. None means that only a run can tell."""
+    """Whether a scenario or fault works on one backend. `works` is None if only a run can determine that."""
 
     works: bool | None
     why: str = ""
 
 
 def by_backend(subjects: Mapping[str, Subject]) -> dict[str, dict[str, BackendSupport]]:
-    """Return the availability of each subject on each installed backend, and start no machines."""
+    """Return the support for each subject on each installed backend, without starting any machines."""
     found = {
         backend: on_backend(backend, subjects, start=False) for backend in plugins.installed("acked.backends")
     }
@@ -86,9 +83,9 @@ def by_backend(subjects: Mapping[str, Subject]) -> dict[str, dict[str, BackendSu
 def on_backend(
     backend: str, subjects: Mapping[str, Subject], *, start: bool = True
 ) -> Mapping[str, BackendSupport]:
-    """Return the availability of each subject on one backend. Call this before any thread starts.
+    """Return the support for each subject on one backend. This forks, so call it before starting any thread.
 
-    With `start`, machines of this host come up for a moment, and the system looks for its programs on them.
+    If `start` is true, local machines are started briefly to check that the system's programs are installed.
     """
     context = multiprocessing.get_context("fork")
     here, there = context.Pipe(duplex=False)
@@ -99,7 +96,9 @@ def on_backend(
         try:
             answers: Mapping[str, BackendSupport] = here.recv()
         except EOFError:
-            return dict.fromkeys(subjects, BackendSupport(None, "the process that tried these machines died"))
+            return dict.fromkeys(
+                subjects, BackendSupport(None, "the process that checked this backend crashed")
+            )
         finally:
             child.kill()
             child.join()
@@ -116,14 +115,14 @@ def _answer(
             trial.backend.enter()
             own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
             with asyncio.Runner(loop_factory=trial.backend.new_event_loop if own_loop else None) as runner:
-                answers = {each: runner.run(trial.judge(subject)) for each, subject in subjects.items()}
+                answers = {each: runner.run(trial.check(subject)) for each, subject in subjects.items()}
     except AckedError as error:
         answers = dict.fromkeys(subjects, BackendSupport(False, " ".join(str(error).split())))
     parent.send(answers)
 
 
 def _find_missing_servers(scenario: Scenario | None) -> str:
-    """Say how to install the servers that a scenario needs and this host lacks."""
+    """Return installation instructions for the servers that a scenario needs but this host lacks."""
     if scenario is None:
         return ""
     checks = plugins.import_builtin("find-servers")(scenario.system, scenario.settings)
@@ -131,7 +130,7 @@ def _find_missing_servers(scenario: Scenario | None) -> str:
 
 
 class _MachineTrial:
-    """Tries subjects on one backend, and starts the machines only once for each build of a system."""
+    """Checks subjects on one backend. The machines are started only once for each build of a system."""
 
     def __init__(self, name: str, directory: Path, *, start: bool) -> None:
         backend = plugins.make(Backend, name)
@@ -141,11 +140,11 @@ class _MachineTrial:
         self._clusters: dict[int, Cluster] = {}
         self._refusals: dict[object, str | None] = {}
 
-    async def judge(self, subject: Subject) -> BackendSupport:
-        """Return whether these machines can run a scenario, or have the capabilities."""
+    async def check(self, subject: Subject) -> BackendSupport:
+        """Return whether the backend can run the scenario, or has the capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
-        if scenario and assembly.is_endpoints(scenario.backend):  # its set-up would write to the database
+        if scenario and assembly.is_endpoints(scenario.backend):  # its setup would write to the database
             return BackendSupport(None, "the scenario needs a database of your own")
         no_programs = self.backend.no_shell or plugins.implements(self.backend, Backend.new_event_loop)
         if scenario and no_programs and not assembly.can_simulate(scenario.system):
@@ -163,7 +162,9 @@ class _MachineTrial:
         if why:
             return BackendSupport(False, why)
         if self._remote:
-            return BackendSupport(None, "depends on what the hosts permit; a run finds that out")
+            return BackendSupport(
+                None, "depends on what the hosts permit, which is checked when a run starts"
+            )
         return BackendSupport(True)
 
     def _lacking(self, subject: Subject) -> str | None:
@@ -182,7 +183,7 @@ class _MachineTrial:
         return capabilities.lacking(feasible, cluster=cluster, system=system)
 
     async def _start(self, scenario: Scenario | None) -> str | None:
-        """Start the machines and let the system look for its programs. Return what went wrong."""
+        """Start the machines and set up the system. Return an error message, or None on success."""
         try:
             async with contextlib.AsyncExitStack() as afterwards:
                 cluster = self._cluster(scenario.nodes if scenario else 1)
@@ -204,15 +205,15 @@ class _MachineTrial:
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
-    """Return the fuzz target without the faults that need capabilities that the machines lack here.
+    """Return the fuzz target without the faults that its backend cannot inject on this host.
 
-    Raises UsageError if the machines do not work, lack the system's programs, or can't do a fault that is `named`.
+    Raises UsageError if the backend does not work, lacks the system's programs, or cannot inject a `named` fault.
     """
     backend = fuzz_target.backend
     if assembly.is_simulator(backend):
         return fuzz_target
     if assembly.runs_on_hosts(backend):
-        raise UsageError(f"--backend {backend}: a search does not run on your hosts")
+        raise UsageError(f"--backend {backend}: fuzzing cannot run on your own hosts; choose another backend")
     needed = (each for fault in in_fuzzing() for each in fault_steps.needs(fault).values())
     subjects = {
         each.__name__: (each,) for each in (*capabilities.BUILT_IN, *needed) if isinstance(each, type)
@@ -225,7 +226,9 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
         fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
     )
     if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
-        raise UsageError(f"--fault {impossible[0]}: {backend} machines can't do that here")
+        raise UsageError(
+            f"--fault {impossible[0]}: the {backend} backend cannot inject this fault on this host"
+        )
     return replace(
         fuzz_target,
         faults=tuple(

@@ -1,12 +1,12 @@
 """Reads and writes the directory of a batch.
 
-progress.json                   a BatchRecord: what the batch tests, and its progress
-journal.jsonl                   the journal: a JournalEntry on each line
-acked-files.txt                 the files that the batch made
-test_cases/RUN/, test_cases/RUN.yaml      the directory and the scenario of a run, until they are pruned
-shortest/*.json, *.yaml, *-run/ a Shortest, its scenario as a file, and a run of that
-failed/*.yaml                   the scenarios that failed
-batch.json, report.html, junit.xml, summary.md      the reports, which are made from the files above
+progress.json                    a BatchRecord: what the batch tests, and its progress
+journal.jsonl                    the journal, with one JournalEntry per line
+acked-files.txt                  the list of files that the batch created
+test_cases/RUN/, RUN.yaml        the directory and the scenario of each run, until they are pruned
+shortest/*.json, *.yaml, *-run/  the record, the scenario file and one run of each shrunk scenario
+failed/*.yaml                    the scenarios that failed
+batch.json, report.html, junit.xml, summary.md    the reports, which are generated from the files above
 """
 
 import contextlib
@@ -43,7 +43,7 @@ FAILED_SCENARIOS = "failed"
 
 @contextlib.contextmanager
 def lock(root: Path) -> Iterator[bool]:
-    """Yield whether this process got the lock of a results directory. The kernel releases it after a kill."""
+    """Try to lock a results directory, and yield whether that succeeded. A killed process releases the lock."""
     with files.explain_write_errors(root, "; name another place with --results"):
         root.mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
@@ -62,7 +62,7 @@ def lock(root: Path) -> Iterator[bool]:
 def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> BatchRecord:
-    """Return the record of a batch that begins. To resume it, the `identity` of its suite must be the same."""
+    """Return the record for a new batch. The batch can be resumed only by a suite with the same `identity`."""
     harness = metadata.version("acked") + (f" at {commit}" if (commit := run_directory.of_acked()) else "")
     return BatchRecord(
         command=command,
@@ -76,7 +76,10 @@ def new_record(
 
 
 def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
-    """Return the `old` record with the limits of the `new` one. Raises UsageError if they test something else."""
+    """Return the `old` record with the limits of the `new` one.
+
+    Raises UsageError if the two records describe different scenarios or different code.
+    """
     if (old.tested, old.digest) != (new.tested, new.digest):
         raise UsageError(
             f"{directory}: the scenarios, a build, an adapter or Acked have changed since these "
@@ -90,7 +93,7 @@ def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: s
         updated=new.updated,
         budget_s=new.budget_s,
         starts=old.starts + 1,
-        missing=max(old.missing, lost),  # a second run of the lost seeds might miss a violation
+        missing=max(old.missing, lost),  # running the missing seeds again might not reproduce a violation
     )
 
 
@@ -115,9 +118,9 @@ def read(directory: Path) -> Batch:
         raise DamagedError(damaged[0] if damaged else f"{directory}: not the directory of a batch")
     path, runs = directory / JOURNAL, list(_runs(directory, damaged))
     if (found := _count(runs, record)) < record.runs:
-        damaged.append(f"{path}: holds only {found} of {plural(record.runs, 'run')}")
+        damaged.append(f"{path}: contains only {found} of {plural(record.runs, 'run')}")
     elif record.missing:
-        damaged.append(f"{path}: had lost {plural(record.missing, 'run')} when it resumed")
+        damaged.append(f"{path}: was missing {plural(record.missing, 'run')} when the batch resumed")
     elif record.finished and _regular(directory, JOURNAL) and json_lines.is_torn(path):
         damaged.append(f"{path}: its last line is incomplete")
     batch = Batch(
@@ -154,22 +157,22 @@ def add_run(directory: Path, run: JournalEntry) -> None:
             journal.truncate(path.read_bytes().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
         journal.flush()
-        if run.summary.directory:  # the many runs without a directory are cheap to repeat
+        if run.summary.directory:  # runs without a directory are numerous and cheap to repeat
             os.fsync(journal.fileno())
 
 
 def shortest_file(test_case: str, key: str) -> Path:
-    """Return the path of a shortest scenario, relative to the batch's directory."""
+    """Return the path of a finding's shrunk scenario, relative to the batch's directory."""
     return Path(SHORTEST, f"{test_case}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
 
 
 def shortest_run(test_case: str, key: str) -> Path:
-    """Return the directory of a run of a shortest scenario, relative to the batch's directory."""
+    """Return the directory for a run of a finding's shrunk scenario, relative to the batch's directory."""
     return Path(SHORTEST, f"{shortest_file(test_case, key).stem}-run")
 
 
 def save_shortest(directory: Path, shortest: Shortest, scenario: str) -> None:
-    """Save a shortest scenario and its record, unless the batch has a shorter one from before a crash."""
+    """Save a shrunk scenario and its record, unless a shorter one was saved before the batch was resumed."""
     path = directory / shortest_file(shortest.test_case, shortest.key)
     for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
         if old.size < shortest.size:
@@ -182,7 +185,7 @@ def save_shortest(directory: Path, shortest: Shortest, scenario: str) -> None:
 
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
-    """Count the different runs of planned test cases. A damaged line can still be well-formed."""
+    """Count the distinct runs of planned test cases. A corrupted line may be valid JSON with a wrong name."""
     planned = {test_case.name for test_case in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})

@@ -1,6 +1,7 @@
-"""Turns the records of a batch into its result. A suite supplies the test cases, and adds what only it knows.
+"""Computes the result of a batch from its records: the verdict, the test cases and the findings.
 
-Saves the scenarios that failed as a directory of scenario files, for `acked run`.
+Each suite calls these functions and adds its own details. A *gap* is a reason why the batch as a whole is
+inconclusive, such as a damaged journal. This module also copies the failed scenarios for use with `acked run`.
 """
 
 from collections import defaultdict
@@ -50,7 +51,7 @@ MOST_SEEDS = 10
 def conclude_batch(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
 ) -> BatchResult:
-    """Return the result of a batch. The verdict is that of the test cases and the gaps."""
+    """Return the result of a batch. Its verdict is the most severe of the test cases' and the gaps' verdicts."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
     verdicts = [
@@ -87,7 +88,7 @@ def conclude_batch(
 def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
 ) -> TestCaseResult:
-    """Return what the runs of a test case amount to. A run with a directory makes the better example."""
+    """Combine the runs of a test case into one result. The example is a run that has a directory, if possible."""
     state = state_of(runs, known)
     if not runs:
         return TestCaseResult(
@@ -117,7 +118,7 @@ def conclude_test_case(
 
 
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
-    """Return the summary of a run. If a known finding would cover up another cause, leave that finding out."""
+    """Return the summary of a run, leaving out known findings if they would hide another problem."""
     summary, rest, verdict = run.summary, unexcused(run, known), state_of([run], known).verdict
     if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
         return summary
@@ -128,7 +129,7 @@ def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
 def describe_finding(
     system: str, found: Sequence[tuple[JournalEntry, RootCause]], shortest: Counterexample | None
 ) -> BatchFinding:
-    """Return the finding of the runs that share a cause."""
+    """Return the finding for a group of runs that have the same root cause."""
     example, cause = min(found, key=lambda each: each[0].summary.directory is None)
     return BatchFinding(
         key=cause.key,
@@ -145,7 +146,7 @@ def describe_finding(
 
 
 def describe_shortest(shortest: Shortest, directory: Path, home: str = "") -> Counterexample:
-    """Describe a shortest scenario. It is in the batch's `directory`, or in the directory `home` relative to that."""
+    """Describe a shrunk scenario. `home` is the batch that contains it, as a path relative to `directory`."""
     run = home / batch_directory.shortest_run(shortest.test_case, shortest.key)
     return Counterexample(
         file=str(home / batch_directory.shortest_file(shortest.test_case, shortest.key)),
@@ -161,16 +162,20 @@ def describe_shortest(shortest: Shortest, directory: Path, home: str = "") -> Co
 def nothing_asked(
     fault_scenarios: Mapping[str, str | None], test_cases: Sequence[TestCaseResult]
 ) -> list[str]:
-    """Return a gap if none of the test cases' `fault_scenarios` applies, or if only probes ran and measured nothing."""
+    """Return a gap if the test cases tested nothing.
+
+    That is the case if no fault scenario was applicable, or if only probes ran and they could measure nothing.
+    `fault_scenarios` maps the name of each test case to its fault scenario.
+    """
     if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
         states = {copy.state for each in measurements(test_cases) for copy in each.copies}
-        return ["these machines let the probe stall no copy"] if states == {"impossible"} else []
+        return ["the probe cannot stall any copy on this backend"] if states == {"impossible"} else []
     asked = {
         test_case.state
         for test_case in test_cases
         if fault_scenarios.get(test_case.name) not in (None, *WITHOUT_FAULTS)
     }
-    return ["no failure applies"] if asked == {TestCaseState.INAPPLICABLE} else []
+    return ["no fault scenario is applicable"] if asked == {TestCaseState.INAPPLICABLE} else []
 
 
 def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
@@ -206,7 +211,10 @@ def _gaps(batch: Batch) -> Iterator[str]:
 
 
 def _mixed_builds(batch: Batch) -> Iterator[str]:
-    """Name the changes on other hosts, which a resumed batch could not see beforehand."""
+    """Yield a gap for each server whose build changed before the batch was resumed.
+
+    A build on another host is not part of the fingerprint, so the change is visible only in the runs.
+    """
     builds = defaultdict(set)
     for run in batch.runs:
         if server := run.summary.server:
@@ -214,11 +222,13 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
         if run.summary.version:
             builds[f"the server of {run.test_case}"].add(run.summary.version)
     if batch.record.starts > 1:
-        yield from (f"{name} changed between the starts" for name, seen in builds.items() if len(seen) > 1)
+        yield from (
+            f"{name} changed before the batch resumed" for name, seen in builds.items() if len(seen) > 1
+        )
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
-    """Yield what the pages of the runs warn of, each text once and the most frequent first."""
+    """Yield each distinct warning of the runs, the most frequent first."""
     test_cases = defaultdict(list)
     for run in runs:
         for text in (
@@ -236,7 +246,10 @@ _FAILING = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSI
 
 
 def save(result: BatchResult) -> str | None:
-    """Copy the example of each failed test case and of each finding. Return the directory's name, if there is any."""
+    """Copy an example scenario of each failed test case and finding into the directory `failed`.
+
+    Return the name of that directory, or None if nothing was copied.
+    """
     directory = Path(result.directory)
     test_cases = {
         test_case.name: test_case.example for test_case in result.test_cases if test_case.state in _FAILING
@@ -245,7 +258,7 @@ def save(result: BatchResult) -> str | None:
         *test_cases.values(),
         *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
     )
-    # A test case can fail with runs that passed, if it was to show a planted bug.
+    # A test case with a planted bug does not pass if all of its runs passed. Those runs are not copied.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
     wanted = (directory / TEST_CASES / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]

@@ -1,7 +1,8 @@
-"""Looks for the shortest scenario that shows a finding, and saves each improvement.
+"""Queues the findings of a batch for shrinking, executes the shrinker's runs, and saves each improvement.
 
-A finding that recurs in simulation is shrunk there, down to single operations. Any other finding needs a real run
-for each step, so only faults and time are removed. Every saved scenario has shown the finding's key.
+A finding that can be reproduced in simulation is shrunk there, down to individual operations. Any other finding
+needs a real run for each attempt, so the shrinker only removes faults and shortens the run. Every saved scenario
+has produced a finding with the original key at least once.
 """
 
 import time
@@ -20,16 +21,16 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import SIMULATOR, Scenario
 
 SIMULATED_SEEDS = 3
-"""A real run's seed means nothing in simulation, so several seeds get a chance."""
+"""How many seeds are tried in simulation. A real run's seed does not give the same behavior in simulation."""
 
 SIMULATED_TRIES = 400
 REAL_TRIES = 20
 REPEATS = 5
-"""A real finding gets at most `REAL_TRIES` runs for shrinking, and then `REPEATS` runs of the shrunk scenario."""
+"""On real machines, shrinking uses at most `REAL_TRIES` runs. The result is then run `REPEATS` more times."""
 
 
 class ShrinkOrder(Struct, frozen=True, kw_only=True):
-    """The finding `key`, which `scenario` showed in a test case of the batch in the directory `batch`."""
+    """A request to shrink the `scenario` that produced the finding `key`. `batch` is the batch's directory."""
 
     batch: Path
     test_case: str
@@ -38,14 +39,14 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
     scenario: Scenario
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
-        """Save a scenario as the shortest so far, with `more` fields of its record."""
+        """Save a scenario as the shortest so far. `more` sets additional fields of its record."""
         shortest = replace(
             _measure(scenario, self.key, system=self.subject, test_case=self.test_case), **more
         )
         batch_directory.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
-        """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results can't be saved."""
+        """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results cannot be saved."""
         with Scratch(self.batch) as scratch:  # the disks of real machines might not fit elsewhere
             trials = _Trials(self, maker, scratch, time.monotonic() + limit_s)
             if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
@@ -53,7 +54,7 @@ class ShrinkOrder(Struct, frozen=True, kw_only=True):
 
 
 class ShrinkQueue:
-    """The findings of a batch that wait to be shrunk. `shrunk` has subject and key of those that need not be."""
+    """The findings that are waiting to be shrunk. The (subject, key) pairs in `shrunk` are never queued."""
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
@@ -98,7 +99,7 @@ def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Sh
 
 
 class _Trials:
-    """The runs that shrink one finding. They end at the time `end_s`, or at an interrupt."""
+    """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
 
     def __init__(self, order: ShrinkOrder, maker: Attempts, scratch: Path, end_s: float) -> None:
         self._order, self._maker, self._scratch, self._end_s = order, maker, scratch, end_s
@@ -107,7 +108,7 @@ class _Trials:
         self._home = order.batch / batch_directory.shortest_run(order.test_case, order.key)
 
     async def shrink_in_simulation(self) -> bool:
-        """Return whether the finding recurred in simulation."""
+        """Try to reproduce the finding in simulation and shrink it there. Return whether it was reproduced."""
         found = self._order.scenario
         if not assembly.can_simulate(found.system):
             return False
@@ -120,7 +121,7 @@ class _Trials:
         return False
 
     async def shrink_with_real_runs(self) -> None:
-        """Shrink the finding, and count how often the result repeats."""
+        """Shrink the finding, and count how often the shrunk scenario reproduces it."""
         best = await shrinker.shrink(self._order.scenario, self, REAL_TRIES)
         complete, repeated = not self._cut_short, 0
         self._order.save(best, complete=complete)
@@ -131,7 +132,7 @@ class _Trials:
             self._order.save(best, complete=complete, repeated=repeated, repeats=repeats)
 
     def may_go_on(self) -> bool:
-        """Leave time for the repeats, but at most half of all time."""
+        """Return whether there is time for another run. Up to half of the time is reserved for the repeats."""
         reserve_s = min(REPEATS * self._run_s, (self._end_s - self._began_s) / 2)
         self._cut_short |= self._left_s() <= reserve_s
         return not self._cut_short
@@ -151,14 +152,17 @@ class _Trials:
         return 0.0 if self._maker.interrupts.stop.is_set() else self._end_s - time.monotonic()
 
     async def _shows(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
-        """Return whether a run shows the finding, or None if there was no time. `keep` keeps a run that does."""
+        """Run a scenario. Return whether it shows the finding, or None if time ran out.
+
+        If `keep` is true and the run shows the finding, its directory is kept.
+        """
         if (left_s := self._left_s()) <= 0:
             self._cut_short = True
             return None
         if keep:
             retention.discard(Manifest(self._order.batch), self._home)
         with Scratch(self._scratch) as place:
-            # The page of a run names its directory, so a kept run is made where it stays.
+            # A report contains the path of its directory, so a run to be kept is executed in its final place.
             directory = self._home if keep else place / "run"
             recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(

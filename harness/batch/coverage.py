@@ -1,8 +1,9 @@
-"""Coverage: the cluster states that a run went through. Coverage guides the search.
+"""Computes the coverage of a run, which guides fuzzing toward cluster states that it has not yet seen.
 
-A *feature* is a short text, such as `stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`.
-It combines a node's event, the rough state of the cluster, and the active faults. A run with a new feature is
-worth mutating. Two kinds of fault that were active at the same time are a feature, too.
+Coverage is a set of *features*. A feature is a short string, such as
+`stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`. It combines a node event, the
+approximate state of the cluster, and the active faults. Each pair of fault types that were active at the same time
+is also a feature. The fuzzer mutates the scenarios that produced new features.
 """
 
 import re
@@ -38,12 +39,12 @@ class _Cluster:
         self._primaries: set[str] = set()
         self._degraded = False
 
-    def stored(self, event: Stored) -> None:
+    def record_stored(self, event: Stored) -> None:
         end = (event.epoch, event.last)
         if end > self._ends.get(event.node, (0, 0)):
             self._ends[event.node] = end
 
-    def take(self, event: NodeEvent) -> str:
+    def apply(self, event: NodeEvent) -> str:
         """Apply an event, and return the event's part of the feature."""
         match event:
             case Elected(node=node, epoch=epoch, cause=cause, heard=heard):
@@ -75,8 +76,8 @@ class _Cluster:
                 return "damaged"
         return type(event).__name__.lower()
 
-    def shape(self) -> str:
-        """Return the rough state of the cluster."""
+    def describe(self) -> str:
+        """Return the cluster's part of the feature, which is its approximate state."""
         ends = sorted(self._ends.values(), reverse=True)
         epochs = len({epoch for epoch, _ in ends})
         behind = _rough(ends[0][1] - ends[-1][1]) if ends else "0"
@@ -96,9 +97,9 @@ def features(events: Iterable[NodeEvent], injections: Sequence[Injection]) -> tu
     found = set(_overlaps(injections))
     for event in events:
         if isinstance(event, Stored):
-            cluster.stored(event)
+            cluster.record_stored(event)
         elif not isinstance(event, Applied):
-            before, kind = cluster.shape(), cluster.take(event)
+            before, kind = cluster.describe(), cluster.apply(event)
             active = (
                 "+".join(sorted({e.fault for e in injections if _is_active(e, event.at_ns)})) or "nothing"
             )

@@ -1,7 +1,7 @@
-"""Fingerprints of the code that a scenario tests. A resumed batch keeps only the runs of the same code.
+"""Hashes the code that a scenario tests, so that a batch is resumed only if that code is unchanged.
 
-A version or a commit is not enough, because people rebuild a server and edit an adapter without changing either.
-Only the contents of files count, so a fresh checkout in another place has the same fingerprint.
+A version or a commit is not enough, because people rebuild a server or edit an adapter without changing either.
+Only the contents of files are hashed, so a fresh checkout in another directory has the same fingerprint.
 """
 
 import contextlib
@@ -21,11 +21,11 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
-"""In a directory, only these files and programs count. Logs and reports change while a nightly run runs."""
+"""In a directory, only these files and executables are hashed, because logs and reports change during a batch."""
 
 
 class Fingerprints:
-    """Reads each file and directory once, so make a new object to see changes."""
+    """Computes fingerprints. Each file and directory is read only once, so create a new object to see changes."""
 
     def __init__(self) -> None:
         self._hash = functools.cache(_hash)
@@ -34,7 +34,7 @@ class Fingerprints:
     def of(self, *scenarios: Scenario) -> str:
         """Return a hash of Acked, its plugins, this host's servers, and the files that the scenarios name.
 
-        The hash can't cover a server that is installed on another host.
+        The hash cannot cover a server that is installed on another host.
         """
         paths = {path for each in scenarios for path in (*_named(each), *self._servers(each.system))}
         hashes = sorted({*map(self._hash, paths), *_installed()})

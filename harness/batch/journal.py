@@ -1,4 +1,4 @@
-"""What a batch writes down while it runs, so that a later start can resume it."""
+"""Records the runs and the progress of a batch, so that the batch can be resumed after an interruption."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -16,19 +16,19 @@ from harness.verdict import Verdict
 
 
 class Journal:
-    """The runs of a batch. `before` has the records of its earlier starts."""
+    """The journal of a running batch. `before` contains what was recorded before the batch was resumed."""
 
     def __init__(self, before: Batch, record: BatchRecord, budget: Budget) -> None:
         self._directory, self._record, self._budget = before.directory, record, budget
         self._earlier = {entry.summary.name: entry for entry in before.runs}
         self._runs, self.saved_s = 0, budget.spent_s
         self.unsaved: list[JournalEntry] = []
-        """The runs that the reports show, although a resumed batch makes them again."""
+        """Runs that appear in the reports but not in the journal. A resumed batch runs them again."""
         self.failure: str | None = None
-        """Why the batch can't go on, such as a full disk."""
+        """The error that prevents the batch from continuing, such as a full disk."""
 
     def replay(self, planned: PlannedRun) -> JournalEntry | None:
-        """Return the entry of a run that an earlier start has made."""
+        """Return the entry of the run if it finished before the batch was resumed, and otherwise None."""
         if entry := self._earlier.pop(planned.name, None):
             self._runs += 1
             if entry.test_case != planned.test_case:
@@ -38,7 +38,7 @@ class Journal:
         return entry
 
     def add(self, entry: JournalEntry) -> None:
-        """Write a run down. If that raises AckedError, the run stays among the `unsaved` ones."""
+        """Append a run to the journal. If that raises AckedError, the run remains in `unsaved`."""
         self.unsaved.append(entry)
         batch_directory.add_run(self._directory, entry)
         self.unsaved.pop()
@@ -47,7 +47,7 @@ class Journal:
             self.save()
 
     def save(self, *, finished: bool = False) -> None:
-        """Save how far the batch has come."""
+        """Save the progress of the batch."""
         runs, self.saved_s = max(self._record.runs, self._runs), self._budget.spent_s
         record = replace(self._record, runs=runs, spent_s=self.saved_s, shrinking_s=self._budget.shrinking_s)
         try:
@@ -69,13 +69,16 @@ class Journal:
 def recover_violation(
     directory: Path, planned: PlannedRun, known: Sequence[KnownFinding]
 ) -> JournalEntry | None:
-    """Return a violation that missed the journal in a crash, because a second run might not show it."""
+    """Return the entry of a run that found a violation, but was not journaled because the batch crashed.
+
+    Such a run is not repeated, because a second run might not reproduce the violation.
+    """
     found = (attempts.recover_entry(planned, path) for path in retention.tries_of(directory, planned.name))
     return next((each for each in found if each and is_violation(each, known)), None)
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
-    """Return whether a run showed a violation that was provoked, or that no known finding excuses."""
+    """Return whether a run found a violation that is either a planted bug or not listed as a known finding."""
     return entry.summary.verdict is Verdict.FAILED and (
         entry.provoked or state_of([entry], known) is TestCaseState.FAILING
     )

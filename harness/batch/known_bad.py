@@ -1,4 +1,8 @@
-"""A *guard* is a control within a matrix. If it loses no write, its failure gets no tick on those machines."""
+"""Makes passing runs inconclusive if a known-bad configuration lost no writes in the same fault scenario.
+
+A known-bad configuration is a replication mode that must lose writes in a particular fault scenario. If it does
+not, the scenario was ineffective on that backend, so a pass of any other mode proves nothing.
+"""
 
 from collections.abc import Hashable, Mapping
 
@@ -10,36 +14,34 @@ from harness.verdict import Verdict
 
 
 def heed_own(run: JournalEntry) -> JournalEntry:
-    """Take the tick from a guard that has lost nothing, so that it gets a retry."""
-    return _doubt(run, run) if run.guards and not run.summary.lost else run
+    """Make a run inconclusive if it is a known-bad configuration and lost no writes. It is then retried."""
+    return _make_inconclusive(run, run) if run.guards and not run.summary.lost else run
 
 
-def heed(batch: Batch, questions: Mapping[str, Hashable]) -> Batch:
-    """Take the ticks from the test cases whose guard lost nothing in any run. Test cases of one question share a guard."""
-    guards = [run for run in batch.runs if run.guards and run.summary.applies and run.test_case in questions]
-    caught = {run.test_case for run in guards if run.summary.lost}
-    missed = {questions[run.test_case]: run for run in guards if run.test_case not in caught}
-    runs = (_doubt(run, missed.get(questions.get(run.test_case))) for run in batch.runs)
+def heed(batch: Batch, groups: Mapping[str, Hashable]) -> Batch:
+    """Make passing runs inconclusive if their known-bad configuration lost no writes in any of its runs.
+
+    `groups` maps the name of each test case to a key. Test cases with equal keys share a known-bad configuration.
+    """
+    known_bad = [run for run in batch.runs if run.guards and run.summary.applies and run.test_case in groups]
+    caught = {run.test_case for run in known_bad if run.summary.lost}
+    missed = {groups[run.test_case]: run for run in known_bad if run.test_case not in caught}
+    runs = (_make_inconclusive(run, missed.get(groups.get(run.test_case))) for run in batch.runs)
     return replace(batch, runs=tuple(runs))
 
 
-def _doubt(run: JournalEntry, guard: JournalEntry | None) -> JournalEntry:
-    if guard is None or run.summary.verdict is not Verdict.PASSED:
+def _make_inconclusive(run: JournalEntry, known_bad: JournalEntry | None) -> JournalEntry:
+    if known_bad is None or run.summary.verdict is not Verdict.PASSED:
         return run
-    inconclusive_finding = RootCause(
+    cause = RootCause(
         verdict=Verdict.INCONCLUSIVE,
         checker="controls",
         key="controls",
-        title=f"the control of {guard.guards} was not caught on {guard.summary.backend} machines",
-        sentence=f"{guard.summary.mode} must lose writes in {guard.guards}, but {guard.test_case} showed no loss. "
-        "So this failure may not have asked its question.",
+        title=f"the known-bad configuration for {known_bad.guards} lost no writes on the "
+        f"{known_bad.summary.backend} backend",
+        sentence=f"{known_bad.summary.mode} must lose writes in {known_bad.guards}, but {known_bad.test_case} "
+        "showed no loss. This fault scenario may therefore have been ineffective.",
     )
-    causes = (inconclusive_finding, *run.summary.causes)
-    summary = replace(
-        run.summary,
-        verdict=inconclusive_finding.verdict,
-        headline=inconclusive_finding.title,
-        causes=causes,
-        flaky=False,
-    )
+    causes = (cause, *run.summary.causes)
+    summary = replace(run.summary, verdict=cause.verdict, headline=cause.title, causes=causes, flaky=False)
     return replace(run, summary=summary)

@@ -1,4 +1,4 @@
-"""The file of known findings, which lives in the user's repository.
+"""Reads the file of known findings, in which a user lists violations that should not fail a nightly run.
 
 known:
   - {finding: KEY, test_cases: "*.redis.*", loses: true, issue: DB-123, reason: Redis replicates asynchronously.}
@@ -18,23 +18,22 @@ from harness.scenario.yaml_document import InvalidValue, YamlNode
 _REQUIRED = {
     "finding": "copy the finding's key from the summary of a nightly run",
     "issue": "give the address or the name of the issue that tracks the finding",
-    "reason": "say why the finding may stay for now",
+    "reason": "explain why the finding is acceptable for now",
 }
 _RENAMED = re.compile(r"(phantom|expectations/phantoms)(/|$)")
 
 
 class KnownFinding(Struct, frozen=True, kw_only=True):
-    """A finding that does not fail a nightly run.
-
-    `finding` is the key of a cause, or its beginning up to a slash. `test_cases` holds patterns of names.
-    Different bugs can share a key, so the entry excuses lost writes only if it says that the finding `loses` them.
-    """
+    """A finding that does not fail a nightly run."""
 
     finding: str
+    """The key of a root cause, or a prefix of the key that ends before a slash."""
     issue: str
     reason: str
     test_cases: tuple[str, ...] = ("*",)
+    """Glob patterns for the names of the test cases to which the entry applies."""
     loses: bool = False
+    """Whether the entry also permits lost writes. It is explicit because different bugs can share a key."""
 
     def covers(self, test_case: str) -> bool:
         """Return whether the entry applies to a test case."""
@@ -44,13 +43,13 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
 def entry_for(
     known: Iterable[KnownFinding], key: str, test_case: str, *, loses: bool = False
 ) -> KnownFinding | None:
-    """Return the entry that makes a finding known in a test case, if there is one. `loses` says that it lost writes."""
+    """Return the entry that matches a finding in a test case, or None. `loses` means that writes were lost."""
     matching = (entry for entry in known if f"{key}/".startswith(f"{entry.finding}/"))
     return next((entry for entry in matching if entry.covers(test_case) and (entry.loses or not loses)), None)
 
 
 def load(path: Path) -> tuple[KnownFinding, ...]:
-    """Read the file. Raises UsageError with file, line and field of each mistake."""
+    """Read the file. Raises UsageError with the file, line and field of each error."""
     root = yaml_document.read(yaml_document.read_text(path), str(path))
     if root.value is None:
         return ()
@@ -80,9 +79,7 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
 def _key(node: YamlNode) -> str:
     if "*" in (key := fields.text(node)):
         raise InvalidValue(f"{node} has a wildcard; allowed: a key, or its beginning up to a slash")
-    if _RENAMED.match(
-        key
-    ):  # the entry would match nothing, and a nightly run would say that its finding is gone
+    if _RENAMED.match(key):  # an old key matches nothing, so the finding would be reported as gone
         renamed = key.replace("phantoms", "dirty_reads").replace("phantom", "dirty-read")
         raise InvalidValue(f"{node} is a key of Acked 0.2; write {renamed!r}")
     return key.removesuffix("/")

@@ -1,6 +1,6 @@
-"""What a batch records. These small records stay after the directories of the runs have been pruned.
+"""Defines the records of a batch, and derives the state of a test case from the records of its runs.
 
-What the runs of a test case amount to, once the known findings are set aside.
+The records are small, and are kept after the directories of the runs have been pruned.
 """
 
 import math
@@ -23,23 +23,21 @@ NIGHTLY = "nightly"
 Moment = Annotated[datetime, Meta(tz=True)]
 
 FileName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*$")]
-"""A name that can't lead out of its directory, even if the record comes from elsewhere."""
+"""A name that is safe to use in a path, even if the record comes from an untrusted source."""
 
 
 class NightlyTestCase(Struct, frozen=True, kw_only=True):
-    """One scenario on one system and one backend.
-
-    `name` identifies the test case from nightly run to nightly run, so it includes neither a version nor a
-    setting. `system` is the plan's name for the system. Test cases that take turns share a `rotation`, which is
-    the number of their entry.
-    """
+    """One scenario in one mode, on one system and one backend."""
 
     name: FileName
+    """Identifies the test case across nightly runs, so it includes neither a version nor a setting."""
     scenario: str
     system: str
+    """The name that the nightly plan gives to the system."""
     mode: str
     backend: str
     rotation: int | None = None
+    """The number of the plan's entry, if the test cases of that entry take turns over several nightly runs."""
 
 
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -73,20 +71,18 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class BatchRecord(Struct, frozen=True, kw_only=True):
-    """What a batch tests, and its progress.
-
-    In a nightly run, `test_cases` lists the planned test cases. `harness` is the version of Acked, with the
-    commit if Acked runs from a checkout. `digest` covers everything that the suite must keep for the batch to
-    resume, and `tested` is the fingerprint of the code. `starts` is above 1 after a resume. The journal must
-    hold at least `runs` runs. `missing` counts the runs that it had lost when the batch resumed.
-    """
+    """What a batch tests, and its progress."""
 
     command: str = NIGHTLY
     plan: str = ""
     digest: str = ""
+    """A hash of the suite's definition, which must be unchanged for the batch to resume."""
     tested: str = ""
+    """The fingerprint of the code under test."""
     harness: str
+    """The version of Acked, with the commit if Acked runs from a checkout."""
     test_cases: tuple[NightlyTestCase, ...] = ()
+    """The planned test cases. Only a nightly run lists them."""
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
     known: tuple[KnownFinding, ...] = ()
     allow_skipped: bool = False
@@ -94,8 +90,11 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     updated: Moment
     finished: bool = False
     starts: int = 1
+    """One more than the number of times that the batch was resumed."""
     runs: int = 0
+    """The number of runs written to the journal. A journal with fewer runs is damaged."""
     missing: int = 0
+    """The number of runs that were missing from the journal when the batch resumed."""
     budget_s: float | None
     spent_s: float = 0.0
     shrinking_s: float = 0.0
@@ -105,7 +104,7 @@ class Shortest(Struct, frozen=True, kw_only=True):
     """The shortest scenario that showed the finding `key` on one system.
 
     `operations` is None unless the scenario lists its operations. `complete` is false if shrinking stopped early.
-    On real machines, `repeated` of `repeats` further runs showed the finding.
+    On real machines, the scenario was run `repeats` more times, and `repeated` of those runs showed the finding.
     """
 
     key: str
@@ -120,14 +119,14 @@ class Shortest(Struct, frozen=True, kw_only=True):
 
     @property
     def size(self) -> tuple[float, ...]:
-        """What orders scenarios from the shortest to the longest."""
+        """The sort key that orders scenarios from the shortest to the longest."""
         return self.faults, math.inf if self.operations is None else self.operations, self.time_limit_s
 
 
 class Batch(Struct, frozen=True, kw_only=True):
     """The records in a batch's directory. `damaged` describes the files and lines that could not be read.
 
-    Only the runner knows whether the batch was `interrupted`, and which `failure` kept it from going on.
+    `interrupted` and `failure` (the error that stopped the batch) are not stored, so only the runner sets them.
     """
 
     name: str
@@ -149,7 +148,7 @@ def by_test_case(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalE
 
 
 def violations(run: JournalEntry) -> list[RootCause]:
-    """Return the findings of a run. A provoked violation is none."""
+    """Return the violations of a run. A run that is expected to find a planted bug has none."""
     return [] if run.provoked else failed_causes(run.summary)
 
 
@@ -163,19 +162,19 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 
 
 def loses(run: JournalEntry, key: str) -> bool:
-    """Return whether the violation with this key lost writes. A loss that no cause claims counts for all."""
+    """Return whether the violation with this key lost writes. An unattributed loss counts for every violation."""
     summary = run.summary
     losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
 
 
 def excuse(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
-    """Return the entry that excuses a violation of a run, if there is one."""
+    """Return the known finding that matches a violation of a run, or None."""
     return entry_for(known, key, run.test_case, loses=loses(run, key))
 
 
 def unexcused(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
-    """Return the causes of a run except the known violations, the gravest first."""
+    """Return the causes of a run except the known violations, the most severe first."""
     return [
         cause
         for cause in run.summary.causes
@@ -184,28 +183,28 @@ def unexcused(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCaus
 
 
 def judged(run: JournalEntry) -> bool:
-    """Return whether a run was judged in full. Only such a run shows that a finding did not occur."""
+    """Return whether every check of a run was conclusive. Only such a run shows that a finding did not occur."""
     summary = run.summary
     verdicts = {summary.verdict, *(cause.verdict for cause in summary.causes)}
     return verdicts <= {Verdict.PASSED, Verdict.FAILED} and not (summary.error or summary.interrupted)
 
 
 def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> TestCaseState:
-    """Return the gravest state among the runs of one test case.
+    """Return the most severe state among the runs of one test case.
 
-    A test case that provokes a violation passes if any run shows one. A generated fault often has nothing to act
-    on, so an inconclusive or skipped seed of a search counts only if no seed was judged.
+    A test case with a planted bug passes if any run finds a violation. Generated faults often have no effect, so
+    an inconclusive or skipped fuzzing run counts only if no run was conclusive.
     """
     states = [(run, _state(run, known)) for run in runs]
     if any(run.provoked and state is TestCaseState.PASSING for run, state in states):
         return TestCaseState.PASSING
-    telling = [
+    relevant = [
         state
         for run, state in states
         if not run.generated or state.verdict is not Verdict.INCONCLUSIVE or violations(run)
     ]
     return min(
-        telling or (state for _, state in states), key=TestCaseState.rank, default=TestCaseState.NOT_RUN
+        relevant or (state for _, state in states), key=TestCaseState.rank, default=TestCaseState.NOT_RUN
     )
 
 

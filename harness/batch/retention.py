@@ -1,12 +1,10 @@
-"""Keeps the directories of runs within a policy of age and size, across the batches in one directory of results.
+"""Deletes the directories of old runs, to keep a results directory within limits of age and size.
 
-Chooses and removes old runs while a batch runs.
+When space is short, runs that passed are deleted first. Next come older runs with the same problem as a newer run,
+then the examples of known findings, and finally the newest example of every other problem. Within each of these
+groups, the oldest run is deleted first.
 
-When room is short, runs that passed go first. Repetitions of a failure go next, then the examples of known
-findings, and last the newest example of each other failure. Among equals, the oldest goes first.
-
-A directory is removed only if its manifest (`harness.files`) covers the directory and all its files, and no
-command works in it.
+A directory is deleted only if no command is using it and its manifest (`harness.files`) lists all of its files.
 """
 
 import functools
@@ -32,17 +30,17 @@ from harness.verdict import Verdict
 
 
 class KeptRun(Struct, frozen=True, kw_only=True):
-    """The directory of one run. It is inconclusive if it has no verdict.
-
-    Runs with the same `failure` repeat each other. An `excused` run shows only known findings.
-    """
+    """The directory of one run, with the data needed to decide when to delete it."""
 
     directory: str
     started: datetime
     verdict: Verdict
+    """The run's verdict, or `inconclusive` if the run recorded none."""
     size_bytes: int
     failure: str = ""
-    excused: bool = False
+    """The test case and the keys of the violations. Runs with the same value show the same problem."""
+    only_known: bool = False
+    """Whether all of the run's violations are known findings."""
 
 
 class _Outcome(Struct, frozen=True, kw_only=True):
@@ -50,7 +48,7 @@ class _Outcome(Struct, frozen=True, kw_only=True):
 
 
 def describe(directory: Path, started: datetime) -> KeptRun:
-    """Measure a directory that Acked created."""
+    """Return the size and the verdict of a run's directory."""
     return KeptRun(
         directory=directory.name,
         started=started,
@@ -71,13 +69,13 @@ def _verdict(directory: Path) -> Verdict:
 def choose_surplus(
     runs: Iterable[KeptRun], *, expired: Callable[[KeptRun], bool], most_bytes: float
 ) -> Iterator[KeptRun]:
-    """Yield the runs that have `expired`, and as many more as bring all runs down to `most_bytes`."""
+    """Yield the runs to delete: all that have `expired`, and then others until the rest fit in `most_bytes`."""
     runs = sorted(runs, key=lambda run: run.started)
     examples = {run.failure: run for run in runs if run.verdict is not Verdict.PASSED}
 
     def worth(run: KeptRun) -> tuple[bool, ...]:
         failed, example = run.verdict is not Verdict.PASSED, examples.get(run.failure) is run
-        return not expired(run), failed, example, not run.excused, run.verdict is Verdict.FAILED
+        return not expired(run), failed, example, not run.only_known, run.verdict is Verdict.FAILED
 
     excess = sum(run.size_bytes for run in runs) - most_bytes
     for run in sorted(runs, key=worth):
@@ -88,7 +86,10 @@ def choose_surplus(
 
 
 def remove(directory: Path) -> None:
-    """Remove a run's directory unless it is in use, a copy, or holds foreign files. Raises UsageError on failure."""
+    """Delete a run's directory, unless it is in use, is a copy, or contains files that Acked did not create.
+
+    Raises UsageError if the deletion fails.
+    """
     with files.explain_write_errors(directory), lock_if_unused(directory) as free:
         manifest = Manifest(directory)
         if free and manifest.original and not manifest.foreign(directory):
@@ -96,7 +97,7 @@ def remove(directory: Path) -> None:
 
 
 class KeepPolicy(Struct, frozen=True, kw_only=True):
-    """How much room the directories of runs may take, and how long passed and failed runs stay."""
+    """The maximum total size of the runs' directories, and how long passed and failed runs are kept."""
 
     size_bytes: int
     passed_s: float = math.inf
@@ -104,9 +105,9 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 
 
 class Pruner:
-    """Knows the directories of the runs below `root`, and removes those that the policy does not keep.
+    """Tracks the directories of the runs below `root`, and deletes those that exceed the policy's limits.
 
-    A copy of a batch is the user's, and is left out.
+    A batch directory that the user has copied is never pruned.
     """
 
     def __init__(
@@ -118,7 +119,7 @@ class Pruner:
         self._batches: set[Path] = set()
 
     def add_batch(self, batch: Batch) -> None:
-        """Take in the directories of a batch. If the batch is over, that includes what a crash left behind."""
+        """Track the runs of a batch. If the batch has ended, also track directories that a crash left behind."""
         directory = batch.directory
         if not (manifest := Manifest(directory)).original:
             return
@@ -134,13 +135,13 @@ class Pruner:
                         self._add(path, batch.record.started)
 
     def add_and_prune(self, directory: Path, run: JournalEntry, now: datetime) -> None:
-        """Take in a run that has just ended, and make room for it."""
+        """Track a run that has just ended, and prune to make room for it."""
         if run.summary.directory and directory in self._batches:
             self._add_run(directory, run)
             self.prune(now)
 
     def prune(self, now: datetime) -> None:
-        """Remove the runs that are too old, and then as many more as the size limit demands."""
+        """Delete the runs that are too old, and then more runs until the size limit is met."""
         policy, manifest_of = self._policy, functools.cache(Manifest)
 
         def too_old(run: KeptRun) -> bool:
@@ -160,43 +161,45 @@ class Pruner:
         for path in tries_of(directory, Path(run.summary.directory or "").name.removesuffix(AGAIN)):
             if run.summary.directory and path.is_dir() and not path.is_symlink():
                 self._add(
-                    path, run.started, failure, excused=state_of([run], self._known) is TestCaseState.KNOWN
+                    path, run.started, failure, only_known=state_of([run], self._known) is TestCaseState.KNOWN
                 )
 
-    def _add(self, path: Path, started: datetime, failure: str = "", *, excused: bool = False) -> None:
+    def _add(self, path: Path, started: datetime, failure: str = "", *, only_known: bool = False) -> None:
         name, run = self._name(path), describe(path, started)
-        self.kept[name] = replace(run, directory=name, failure=failure, excused=excused)
+        self.kept[name] = replace(run, directory=name, failure=failure, only_known=only_known)
 
     def _name(self, path: Path) -> str:
         return str(path.relative_to(self._root))
 
 
 def is_plain(run: JournalEntry) -> bool:
-    """Return whether a run's directory shows nothing that a reader must see: no violation, error or doubtful loss."""
+    """Return whether a run had no violation, error or retry, and no loss beyond what is known to be permitted."""
     summary = run.summary
-    doubtful = (summary.lost or 0) > (summary.permitted or 0)
+    unexplained = (summary.lost or 0) > (summary.permitted or 0)
     return (
-        summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE) and not doubtful and not summary.first_try
+        summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE)
+        and not unexplained
+        and not summary.first_try
     )
 
 
 def tries_of(batch: Path, name: str) -> Iterator[Path]:
-    """Yield the directories that the first and the retry of a run use."""
+    """Yield the directories of a run's first attempt and of its retry."""
     for suffix in ("", AGAIN):
         yield batch / TEST_CASES / (name + suffix)
 
 
 def discard_tries(batch: Path, name: str) -> None:
-    """Remove what the tries of a run have left."""
+    """Delete the files of a run's first attempt and of its retry."""
     for path in tries_of(batch, name):
         if path.exists() or path.with_name(f"{path.name}.yaml").exists():  # reading the manifest takes time
             discard(Manifest(batch), path)
 
 
 def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
-    """Remove the directory of a try and the files beside it, unless the directory is in use or holds foreign files.
+    """Delete the directory of an attempt and the files next to it, under the same conditions as `remove`.
 
-    Without `scenario`, the file of the scenario stays, so that the run can be made again.
+    If `scenario` is false, the scenario file is kept, so that the run can be repeated.
     """
     if directory.parent not in batch or (directory.exists() and directory not in batch):
         return

@@ -1,7 +1,8 @@
-"""Decides which runs get a retry: real runs that were inconclusive or failed. If it passes, the run is flaky.
+"""Retries a run on real machines once if it was inconclusive or ended with an error.
 
-A retry can't hide a failure of the system. A run is never made again after a violation, or after a loss that
-is not proved to be permitted. Both tries are kept. A search has other seeds, so it repeats only a starved run.
+If the retry passes, the run is marked as flaky. Both attempts are kept. A retry cannot hide a bug in the system
+under test, because a run is never retried after a violation, or after a loss that is not known to be permitted.
+A fuzzing run is retried only after CPU starvation, because the fuzzer can simply use another seed.
 """
 
 import asyncio
@@ -25,20 +26,20 @@ from harness.scenario import assembly
 from harness.verdict import Verdict
 
 BEFORE_NS = 5 * 10**9
-"""Starvation up to this long before a problem counts too, because it may have delayed the start of a process."""
+"""CPU starvation up to this long before a problem also counts, because it may have delayed a process's start."""
 
 
 class Retries:
-    """Makes runs, each with a retry if it deserves one. `note` tells the user of that."""
+    """Executes runs and retries them where appropriate. `note` is called with a message for each retry."""
 
     def __init__(self, maker: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
         self._maker, self._budget, self._note = maker, budget, note
         self._first_tries: set[asyncio.Task[JournalEntry]] = set()
         self.alone = asyncio.Lock()
-        """A retry holds it while it needs the host to itself. Nothing else may start then."""
+        """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Make a run. Its retry gets the host to itself, unless that would only waste the budget."""
+        """Execute a run. A retry runs alone if the first attempt was starved of CPU or there is no budget."""
         task = asyncio.create_task(self._maker.make(planned, directory, self._budget.left_s))
         self._first_tries.add(task)
         task.add_done_callback(self._first_tries.discard)
@@ -50,13 +51,13 @@ class Retries:
                 await asyncio.wait(self._first_tries)
             if self._maker.interrupts.stop.is_set() or self._budget.left_s <= 0:
                 return entry
-            self._note(f"{planned.name} ended as {first.verdict}, and gets a retry")
+            self._note(f"{planned.name} ended as {first.verdict} and will be retried")
             again = directory.with_name(directory.name + AGAIN)
             return combine(entry, first, await self._maker.make(planned, again, self._budget.left_s))
 
 
 def first_try(entry: JournalEntry, directory: Path) -> FirstTry | None:
-    """Summarize a run that deserves a retry. Return None if the run's verdict stands."""
+    """Return a summary of the first attempt if the run should be retried, and otherwise None."""
     run = entry.summary
     if run.verdict not in (Verdict.INCONCLUSIVE, Verdict.ERROR) or run.skipped or run.interrupted:
         return None
@@ -80,7 +81,7 @@ def first_try(entry: JournalEntry, directory: Path) -> FirstTry | None:
 
 
 def combine(entry: JournalEntry, first: FirstTry, second: JournalEntry) -> JournalEntry:
-    """Return the entry for both tries. The first stands if the second was cut short without a violation."""
+    """Combine both attempts. An interrupted or skipped retry is ignored unless it found a violation."""
     run = second.summary
     if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.FAILED:
         return entry
@@ -102,7 +103,7 @@ def _shortage(directory: Path) -> Starved | None:
 
 
 def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:
-    """Yield the intervals of failed faults and of a failed recovery, or else the whole run."""
+    """Yield the intervals in which an injection, a heal or the recovery failed, or else the whole run."""
     try:
         injections = json_lines.read_record(directory / RESULTS_FILE, RunResult).injections
         state = run_state.read(directory)

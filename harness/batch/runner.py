@@ -1,7 +1,7 @@
-"""Runs a suite: keeps the jobs busy with runs and with shrinking.
+"""The main loop of a batch, which executes a suite's runs in parallel and shrinks their findings.
 
-The rules are elsewhere: `budget` shares the time, `journal` lets a batch resume, `retry` repeats a run
-without a verdict, and `counterexamples` shrinks.
+The policies are in other modules: `suite.Budget` divides the time, `journal` lets a batch resume, `retries`
+repeats inconclusive runs, and `counterexamples` shrinks findings.
 """
 
 import asyncio
@@ -28,36 +28,36 @@ from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 
 SAVE_EVERY_S = 5.0
-"""A killed batch forgets at most this much of the time that it has used."""
+"""How often the progress is saved. If a batch is killed, at most this much elapsed time goes unrecorded."""
 
 
 class Watcher(Protocol):
     """Receives the progress of a batch."""
 
     def started(self, planned: PlannedRun) -> None:
-        """A run has started."""
+        """Called when a run has started."""
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
-        """A run has ended, after the batch has used `spent_s`."""
+        """Called when a run has ended. `spent_s` is the time that the batch has used so far."""
 
     def note(self, text: str) -> None:
-        """Something else has happened."""
+        """Called with a message about any other event, such as a retry."""
 
 
 class RunnerSettings(Struct, frozen=True, kw_only=True):
-    """How to run a suite. Shrinking may take the share `shrink` of the budget.
-
-    `shrunk` has subject and key of the findings that need no shrinking. Without a `pruner`, nothing is pruned.
-    """
+    """How to run a suite."""
 
     jobs: int
     shrink: float = 0.0
+    """The fraction of the budget that shrinking may use."""
     shrunk: Collection[tuple[str, str]] = ()
+    """The subject and the key of each finding that does not need to be shrunk."""
     pruner: Pruner | None = None
+    """Deletes old runs. If it is None, nothing is pruned."""
 
 
 class Runner:
-    """Runs a batch in `directory`, and goes on where the journal ends."""
+    """Runs a batch in `directory`. Runs that are already in the journal are not repeated."""
 
     def __init__(
         self,
@@ -78,11 +78,11 @@ class Runner:
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
         self._tasks: dict[asyncio.Task[None], str] = {}
-        """The work in progress, with its backend."""
+        """The tasks in progress, each with the name of its backend."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
 
     async def work(self) -> Batch:
-        """Work until the suite, the budget or an interrupt ends the batch. Return all its records."""
+        """Run until the suite ends, the budget is spent or the user interrupts. Return the batch's records."""
         try:
             self._fill_jobs()
             while self._tasks:
@@ -105,7 +105,7 @@ class Runner:
         return self._journal.close(interrupted=self._maker.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
-        """Give each free job a finding to shrink if the budget says so, and otherwise a run."""
+        """Start a task for each free job: shrinking if the budget allows it now, and otherwise the next run."""
         while len(self._tasks) < (jobs := self._settings.jobs):
             busy = set(filter(assembly.is_exclusive, self._tasks.values()))
             planned = self._next = self._next or self._resume(busy)
@@ -124,7 +124,7 @@ class Runner:
                 return
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
-        """Answer the suite with the runs of earlier starts, and return its first other request."""
+        """Return the suite's next run that is not yet recorded. Recorded results are replayed to the suite."""
         left_s, record = self._budget.left_s, self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
             if entry := self._journal.replay(planned):
@@ -137,7 +137,7 @@ class Runner:
         return planned
 
     async def _run(self, planned: PlannedRun) -> None:
-        retention.discard_tries(self._directory, planned.name)  # what a killed batch left of this run
+        retention.discard_tries(self._directory, planned.name)  # a killed batch may have left files
         self._watcher.started(planned)
         entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
         if not entry.summary.interrupted or is_violation(entry, self._record.known):
@@ -149,13 +149,13 @@ class Runner:
             retention.discard_tries(self._directory, planned.name)
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Make a run. A simulation without a directory runs again with one if it is the first to show a finding."""
+        """Execute a run. If a simulation kept no files but shows a new finding, repeat it and keep the files."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
-            await asyncio.wait(earlier)  # the first seed with a finding is shrunk, not the quickest
+            await asyncio.wait(earlier)  # shrink the lowest seed with a finding, whichever run ends first
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)
             shown = await self._maker.make(kept, directory, self._budget.left_s)

@@ -2,8 +2,8 @@
 
 The shrinker first turns the run's operations into a script (`harness.scenario.workloads.script`), so that it can
 drop any operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario
-if it still shows a cause with the same key. A real run takes seconds and never repeats exactly, so it loses only
-faults and time.
+if it still shows a cause with the same key. A real run takes seconds and never repeats exactly, so for real runs
+the shrinker only removes faults and shortens the run.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -23,10 +23,10 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
 
 TAIL_S = 0.2
-"""The shrinker stops shortening a run when the next cut would be this short."""
+"""The shrinker stops shortening a run when the next step would remove no more than this."""
 
 REAL_TAILS_S = (1, 4, 16, 64)
-"""How long a shrunk real run goes on after its last fault begins. The first time that suffices is taken."""
+"""Candidates for how long a shrunk real run continues after its last fault begins, tried in this order."""
 
 SCRIPT = "script"
 
@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class Trials(Protocol):
-    """Makes the runs of a shrinker."""
+    """Executes runs on behalf of the shrinker."""
 
     def may_go_on(self) -> bool:
         """Return whether there is time for another run."""
@@ -47,7 +47,7 @@ class Trials(Protocol):
 
 
 async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
-    """Return the smallest failing scenario that at most `tries` runs find. The given one must fail."""
+    """Return the smallest failing scenario found within `tries` runs. The given scenario must fail."""
     shrinker = _Shrinker(scenario, trials, tries)
     if assembly.is_simulator(scenario.backend):
         await shrinker.shrink_simulated()
@@ -132,13 +132,13 @@ class _Shrinker:
         await minimize(self.best.faults, self._fails_with, self._spend)
 
     async def _fails_with(self, few: tuple[FaultStep, ...]) -> bool:
-        """A step that aims at a dropped one would make the saved scenario invalid."""
+        """Try a subset of the steps. A subset is invalid if one of its steps targets a dropped step's nodes."""
         dropped = {f"${step.bind}" for step in self.best.faults if step not in few}
         valid = dropped.isdisjoint(step.target for step in few)
         return valid and await self._fails(replace(self.best, faults=few))
 
     async def _cut_script(self) -> None:
-        """Cut off the end of the run: first half of the time, then ever smaller parts."""
+        """Shorten the run, first by half and then by ever smaller amounts."""
         cut_s = self.best.time_limit_s / 2
         while cut_s > TAIL_S and self._spend():
             shorter = await self._fails(_ending(self.best, round(self.best.time_limit_s - cut_s, 3)))
@@ -162,9 +162,9 @@ class _Shrinker:
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     """Return two scenarios that list the recorded operations as a script, or none if no client started.
 
-    In the first each fault names the nodes that it hit, so no fault depends on an earlier one. But then the
-    harness no longer asks the nodes for their roles, which can change the run. The second keeps the faults as
-    they are.
+    In the first scenario, each fault names the nodes that it was injected on, so no fault depends on an earlier
+    one. However, the harness then no longer queries the nodes' roles, which can change the run. The second
+    scenario therefore leaves the faults unchanged.
     """
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:
@@ -190,7 +190,7 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
 
 
 def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
-    """Return the step with the nodes and the start time of its injection, or unchanged if it hit no node."""
+    """Return the step with the nodes and the start time of its injection, or unchanged if it had no target."""
     if injection is None or not injection.aimed_at:
         return step
     at_s = round((injection.from_ns - started_ns) / 1e9, 6)
@@ -200,7 +200,7 @@ def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> Fau
 def _without_waits(
     scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
 ) -> tuple[FaultStep, ...]:
-    """Return the steps that struck in a run, each with the nodes and the times of its injection and no condition."""
+    """Return the steps that were injected, with their actual nodes and times in place of their conditions."""
     return tuple(
         replace(
             scenario.faults[id_],
@@ -241,7 +241,7 @@ def _with_calls(scenario: Scenario, calls: tuple[Mapping[str, Any], ...]) -> Sce
 
 
 def _ending(scenario: Scenario, at_s: float) -> Scenario:
-    """Return the scenario, cut off at `at_s`."""
+    """Return the scenario shortened to end at `at_s`."""
     calls = [call for call in _calls(scenario) if call["at"] < at_s]
     faults = tuple(step for step in scenario.faults if step.at_s < at_s)
     options = {**scenario.workload_options, "calls": calls, "until": at_s}

@@ -1,6 +1,6 @@
-"""Simulates runs one after the other in one process, which saves the start of a Python for each.
+"""The worker process that simulates runs, one after another, to avoid starting Python for each run.
 
-A worker may be on another host, so it returns the contents of files instead of paths.
+A worker may be on another host, so it returns the contents of files instead of their paths.
 """
 
 import contextlib
@@ -30,11 +30,11 @@ from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 LENGTH_BYTES = 8
-"""A worker's messages are JSON, each after its length."""
+"""Each message to or from a worker is JSON, preceded by its length in this many bytes."""
 
 
 class SimulationRequest(Struct, frozen=True, kw_only=True):
-    """A run to simulate within `limit_s` of real time. With `twice`, two runs must record the same bytes."""
+    """A run to simulate within `limit_s` of real time. `twice` repeats it to check that it is deterministic."""
 
     scenario: Scenario
     limit_s: float
@@ -52,7 +52,7 @@ class SimulationReply(Struct, frozen=True, kw_only=True):
 
 
 def simulate(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run in a temporary directory. An exception, or a repetition that differs, gives an `error`."""
+    """Simulate a run in a temporary directory. An exception or nondeterminism gives the verdict `error`."""
     with _deferred_gc(), Scratch(in_memory()) as scratch:
         directory = scratch / "run"
         try:
@@ -69,7 +69,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run in a worker that nobody else can kill. Nothing milder than an exit stops an endless loop."""
+    """Simulate a run, and exit the process at the time limit. The batch cannot kill a remote worker that hangs."""
     faulthandler.dump_traceback_later(request.limit_s, exit=True)
     try:
         return simulate(request)
@@ -80,7 +80,7 @@ def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
 def unchecked_result(
     scenario: Scenario, *, skipped: str | None = None, error: str | None = None, interrupted: bool = False
 ) -> RunResult:
-    """Return the result of a run that left none of its own."""
+    """Return a result for a run that recorded none, because it was skipped, was interrupted or had an error."""
     mask = Mask(scenario)
     return RunResult(
         name=scenario.name,
@@ -100,7 +100,7 @@ def features_of(recording: Recording) -> tuple[str, ...]:
 
 
 def digest(directory: Path) -> str:
-    """Return a hash of the files that a simulated run's scenario determines, names included."""
+    """Return a hash of the names and contents of a simulated run's deterministic files."""
     names = (run_directory.HISTORY_FILE, run_directory.INJECTIONS_FILE, run_directory.RESULTS_FILE)
     paths = [directory / name for name in names]
     for name in (node_events.DIRECTORY, run_directory.LOGS):
@@ -113,7 +113,7 @@ def digest(directory: Path) -> str:
 
 
 def frame(message: Struct) -> bytes:
-    """Return a message as it goes through a worker's pipe."""
+    """Encode a message for a worker's pipe."""
     data = msgspec.json.encode(message)
     return len(data).to_bytes(LENGTH_BYTES) + data
 

@@ -1,6 +1,6 @@
-"""What the runner asks of a suite, and the simplest suite: a list.
+"""Defines the interface between the runner and a suite, which is the source of a batch's runs.
 
-The time of a batch, and how much of it goes to shrinking.
+This module also has the simplest suite, a fixed list of runs, and the time budget of a batch.
 """
 
 import contextlib
@@ -81,27 +81,27 @@ RunT = TypeVar("RunT", bound=PlannedRun)
 
 
 class Suite(Protocol):
-    """A source of runs. To resume a batch, the runner answers a new suite's requests from the journal."""
+    """A source of runs. To resume a batch, the runner replays the results in the journal to a new suite."""
 
     @property
     def scenarios(self) -> Sequence[Scenario]:
-        """Scenarios that stand for all runs. They show the systems and the machines, and identify the suite."""
+        """Representative scenarios, which cover all systems and backends of the suite and identify it."""
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return a run that needs none of the `busy` backends, or None if there is none for now.
 
-        `left_s` is the rest of the budget. The suite has ended when it returns None while nothing runs.
+        `left_s` is the remaining budget. The suite has ended if it returns None while no run is in progress.
         """
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Learn how a run ended, and return the entry for the journal. Runs end in any order."""
+        """Accept the result of a run, and return the entry for the journal. Runs can end in any order."""
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the result of the batch."""
 
 
 class ListedRuns(Generic[RunT]):
-    """A suite that is known beforehand. With `until_failed`, a violation ends the runs of its test case.
+    """A suite with a fixed list of runs. With `until_failed`, a test case stops at its first violation.
 
     Raises UsageError if two runs need the same directory.
     """
@@ -116,18 +116,18 @@ class ListedRuns(Generic[RunT]):
         self._until_failed = until_failed
 
     def next(self, left_s: float, busy: Collection[str]) -> RunT | None:
-        """Return the first run whose machines are free."""
+        """Return the first run whose backend is not busy."""
         at = next((at for at, each in enumerate(self._waiting) if each.scenario.backend not in busy), None)
         return None if at is None else self._waiting.pop(at)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Learn how a run ended."""
+        """Accept the result of a run."""
         if self._until_failed and entry.summary.verdict is Verdict.FAILED:
             self._waiting = [each for each in self._waiting if each.test_case != planned.test_case]
         return entry
 
     def conclude(self, batch: Batch) -> BatchResult:
-        """Return the result. A test case passes only if all its runs were made."""
+        """Return the result. A test case passes only if all of its runs were executed."""
         made, planned = by_test_case(batch.runs), dict[str, list[PlannedRun]]()
         for each in self.runs:
             planned.setdefault(each.test_case, []).append(each)
@@ -138,13 +138,13 @@ class ListedRuns(Generic[RunT]):
 def _test_case(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalEntry]) -> TestCaseResult:
     test_case = conclusion.conclude_test_case(name, made, group=planned[0].scenario.mode)
     if len(made) < len(planned) and test_case.state.verdict is Verdict.PASSED:
-        headline = f"only {len(made)} of {plural(len(planned), 'run')} were made"
+        headline = f"only {len(made)} of {plural(len(planned), 'run')} finished"
         return replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, why="")
     return test_case
 
 
 def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
-    """Name the test cases in which one seed gave two different simulations."""
+    """Yield a gap for each seed that gave two different simulations of a test case."""
     digests: dict[tuple[str, int], set[str]] = {}
     for run in made:
         if run.digest and not run.summary.interrupted:
@@ -155,7 +155,7 @@ def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
 
 
 class Budget:
-    """The time of a batch over all its starts. Shrinking may take the share `shrink` of it."""
+    """The time budget of a batch, including time used before a resume. Shrinking may use the fraction `shrink`."""
 
     def __init__(
         self, record: BatchRecord, shrink: float, clock: Callable[[], float] = time.monotonic
@@ -172,14 +172,14 @@ class Budget:
 
     @property
     def left_s(self) -> float:
-        """The rest of the time. It is infinite without a budget."""
+        """The remaining time, which is infinite if there is no budget."""
         return self._total_s - self.spent_s
 
     def slice_s(self, findings: int, *, jobs: int, run_is_due: bool, more_runs: bool) -> float:
-        """Return the time for shrinking the first of the waiting findings, or 0 if it is not their turn.
+        """Return the time allowed for shrinking the first of the waiting findings, or 0 if it must wait.
 
-        A due run goes first, until shrinking needs all that is left. `more_runs` may show another finding, so they
-        hold back one slice.
+        A run that is due has priority until only the time for shrinking remains. If there are `more_runs`, one
+        slice is reserved for a finding that they may produce.
         """
         left_s = self.left_s
         allowed_s = min(left_s, self._share_s - self.shrinking_s)
@@ -190,7 +190,7 @@ class Budget:
 
     @contextlib.contextmanager
     def reserve(self, slice_s: float) -> Iterator[None]:
-        """Set a slice aside while a finding is shrunk, and then charge only what it took."""
+        """Reserve a slice while a finding is shrunk, and afterward charge only the time actually used."""
         began_s, reserved_s = self._clock(), slice_s if math.isfinite(slice_s) else 0.0
         self.shrinking_s += reserved_s
         try:

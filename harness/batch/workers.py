@@ -1,11 +1,10 @@
-"""The workers that simulate runs: local processes, or a Dask cluster.
+"""Manages the child processes of a batch: simulation workers, and commands with a time limit.
 
-A signal or a lack of memory can kill a worker. Another worker then repeats the run.
+Simulations run in local worker processes or on a Dask cluster. If a worker is killed, for example for lack of
+memory, another worker repeats its run.
 
-Child processes with time limits, which leave no process behind.
-
-Each child has its own session, so the terminal's Ctrl-C reaches only the parent. The kernel kills the children
-when the parent dies. The output goes to files, so the output of a hung child is not lost.
+Each child has its own session, so Ctrl-C in the terminal reaches only the parent. The kernel kills the children
+when the parent exits. A child's output goes to files, so it is available even if the child hangs.
 """
 
 import asyncio
@@ -32,17 +31,17 @@ from harness.installation import pip_command
 from harness.run.interrupts import Interrupted, Interrupts, unless
 
 LIVES: Final = 3
-"""A run fails for good when this many workers have died while they simulated it."""
+"""A run ends with an error after this many workers have crashed while simulating it."""
 
 
 class Workers(Protocol):
     """Simulates runs in other processes, in parallel."""
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. Raises HarnessError if no worker survives it. Cancelling abandons the run."""
+        """Simulate a run. Raises HarnessError if the workers keep crashing. Canceling abandons the run."""
 
     async def close(self) -> None:
-        """Let go of the workers."""
+        """Release the workers."""
 
 
 class LocalWorkers:
@@ -54,7 +53,7 @@ class LocalWorkers:
         self._errors = self._scratch.path / "stderr"
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. Cancelling kills its worker."""
+        """Simulate a run. Canceling kills its worker."""
         self._idle = [worker for worker in self._idle if worker.returncode is None]
         for _ in range(LIVES):
             worker = self._idle.pop() if self._idle else await self._start()
@@ -69,10 +68,10 @@ class LocalWorkers:
                 self._idle.append(worker)
                 return reply
         why = last_lines(self._errors)
-        raise HarnessError(f"{LIVES} workers died one after the other in this run" + (why and f": {why}"))
+        raise HarnessError(f"{LIVES} workers in a row crashed during this run" + (why and f": {why}"))
 
     async def close(self) -> None:
-        """Kill the workers, and remove what killed workers have left."""
+        """Kill the workers, and delete the temporary files that killed workers have left."""
         await asyncio.gather(*map(kill, self._idle))
         self._scratch.close()
         for home in {self._scratch.path.parent, Path(temporary_directory())}:
@@ -94,7 +93,7 @@ async def _ask(worker: asyncio.subprocess.Process, request: SimulationRequest) -
 
 
 class DaskWorkers:
-    """The workers of a Dask cluster. Dask's scheduler repeats a call whose worker died."""
+    """The workers of a Dask cluster. Dask's scheduler repeats a call whose worker crashed."""
 
     def __init__(self, client: Any) -> None:
         self._client = client
@@ -151,7 +150,7 @@ class Job(Struct, frozen=True, kw_only=True):
 
 
 class JobResult(Struct, frozen=True, kw_only=True):
-    """How a job ended. A negative `returncode` is a signal. It was `stopped` by its limit or by an interrupt."""
+    """How a job ended. A negative `returncode` is a signal. `stopped` means a timeout or an interrupt."""
 
     returncode: int
     stopped: bool
@@ -199,7 +198,7 @@ async def kill(process: asyncio.subprocess.Process) -> int:
 
 
 def require_setpriv() -> str:
-    """Return the path of the program that ties a child's life to ours. Raises MissingError."""
+    """Return the path of `setpriv`, which makes a child exit with its parent. Raises MissingError."""
     if setpriv := shutil.which("setpriv"):
         return setpriv
     raise MissingError("setpriv is not installed: apt-get install util-linux")

@@ -1,10 +1,9 @@
-"""The suite of `acked fuzz`: the seeds of a search.
+"""The suite of `acked fuzz`, which chooses scenarios by a coverage-guided search and summarizes their results.
 
-Chooses the next run of a search. This is a pure core.
-
-The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the fuzz target, and
-the results of the rounds before the previous one. The number and speed of the workers therefore never change a
-search. The previous round is left out so that workers need not wait for its slowest run.
+The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the fuzz target, and the
+results of all earlier rounds except the most recent one. The number and speed of the workers therefore never
+affect which scenarios are generated. The most recent round is excluded so that workers need not wait for its
+slowest run.
 """
 
 import re
@@ -37,7 +36,7 @@ class CoverageGroup(Struct, frozen=True, kw_only=True):
 
 
 class FuzzResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a search that began at the seed `first`. `verdicts` counts the seeds."""
+    """The result of fuzzing from the seed `first` on. `verdicts` has the number of seeds with each verdict."""
 
     first: int
     verdicts: Mapping[Verdict, int]
@@ -46,10 +45,10 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
 
 
 class Fuzzing:
-    """A search over `limit` seeds from `first` on. None leaves the limit to the budget.
+    """A suite that runs `limit` seeds, starting at `first`. If `limit` is None, it runs until the budget is spent.
 
-    Each of the `modes` that the user named is a test case, and must be judged. Otherwise all seeds are one test
-    case.
+    If the user named `modes`, each mode is a test case and needs a conclusive run. Otherwise all seeds form one
+    test case.
     """
 
     def __init__(
@@ -60,16 +59,16 @@ class Fuzzing:
         self.scenarios = [scenarios.scenario(first, fuzz_target)]
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next seed."""
+        """Return the run for the next seed."""
         planned = self._search.next()
         return replace(planned, test_case=planned.scenario.mode.value) if planned and self._modes else planned
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Learn the coverage of a seed."""
+        """Record the coverage of a run."""
         return self._search.take(planned, entry)
 
     def conclude(self, batch: Batch) -> FuzzResult:
-        """Return the result. Inconclusive seeds count only if no seed of their test case was judged."""
+        """Return the result. Inconclusive seeds count only if no seed of their test case was conclusive."""
         runs = by_test_case(batch.runs)
         test_cases = [
             conclusion.conclude_test_case(name, runs[name], group="search")
@@ -86,7 +85,7 @@ class Fuzzing:
         result = replace(
             result,
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
-            confidence={},  # the runs without a directory lack what would weaken it
+            confidence={},  # it would be overstated, because runs without a directory omit their caveats
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
                 Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
@@ -109,7 +108,7 @@ class Fuzzing:
 
 
 def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
-    """Yield why seeds have this verdict, with one example of each cause. Those that lost writes come first."""
+    """Yield one line for each cause of this verdict, with an example seed. Causes that lost writes come first."""
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
     for run in (each for each in runs if each.summary.verdict is verdict):
         summary = run.summary
@@ -137,23 +136,23 @@ def _groups(coverage: Mapping[str, int]) -> tuple[CoverageGroup, ...]:
 
 
 ANY_MODE: Final = "any-mode"
-"""The test case of a search's runs."""
+"""The name of the only test case if the user named no modes."""
 
 ROUND: Final = 40
 """The number of runs in a round."""
 
 MUTATED: Final = 0.4
-"""The share of runs that mutate a scenario which showed a new feature."""
+"""The fraction of runs that mutate an earlier scenario that produced a new feature."""
 
 TWICE: Final = 20
-"""One run in this many runs twice, to check that the simulation is deterministic."""
+"""On average, one in this many runs is simulated twice, to check that the simulation is deterministic."""
 
 MOST_FAULTS: Final = 8
 """A scenario with more faults is not mutated, because the result would be hard to understand."""
 
 
 class Search:
-    """A coverage-guided search over `limit` seeds from `first` on. None is no limit."""
+    """A coverage-guided search over `limit` seeds, starting at `first`. `size` is the number of runs per round."""
 
     def __init__(
         self, fuzz_target: FuzzTarget, *, first: int, limit: int | None = None, size: int = ROUND
@@ -170,7 +169,7 @@ class Search:
         self._parents: list[Scenario] = []
 
     def next(self) -> PlannedRun | None:
-        """Return the next run, or None at the limit and while an earlier round is unfinished."""
+        """Return the next run, or None if the limit is reached or a required earlier round is unfinished."""
         index = self._handed
         if self._limit is not None and index >= self._limit:
             return None
@@ -181,7 +180,10 @@ class Search:
         return self._plan(self.first + index, self.first + needed)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Return a result without the known features. The others count once all earlier seeds have finished."""
+        """Record a run's coverage, and return its entry without the features that were already seen.
+
+        New features are added to `coverage` only after all lower seeds have finished.
+        """
         features = tuple(feature for feature in entry.features if feature not in self.coverage)
         self._early[int(planned.name.rpartition("-")[2]) - self.first] = planned.scenario, features
         while (early := self._early.pop(self._settled, None)) is not None:

@@ -1,1 +1,1 @@
-"""`acked nightly`: runs a plan within a time budget, and compares the nightly run with the nightly runs before."""
+"""`acked nightly`: runs a test plan within a time budget, and compares the results with earlier nightly runs."""

@@ -1,4 +1,4 @@
-"""The directories of nightly runs: finds them, begins or resumes one, and removes an old one."""
+"""Finds, creates, resumes and deletes the directories of nightly runs."""
 
 import itertools
 from datetime import datetime, timedelta
@@ -16,14 +16,17 @@ from harness.history.record.run_directory import LATEST, PROGRESS_FILE, TEST_CAS
 from harness.nightly.plan import NightlyPlan
 
 RESUME_WITHIN = timedelta(hours=12)
-"""An unnamed nightly run resumes only within this time. Otherwise the rest of its budget would replace a whole nightly run."""
+"""Without `--name`, an unfinished nightly run is resumed only if it was active this recently.
+
+Otherwise, the remainder of yesterday's budget would take the place of today's complete nightly run.
+"""
 
 
 def nightly_runs_in(root: Path) -> list[Path]:
     """Return the directories in `root` that have the readable record of a nightly run, oldest first.
 
-    `latest` never counts, although `scp -r` and artifact stores turn that link into a copy of the newest nightly
-    run.
+    `latest` is always ignored, because `scp -r` and artifact stores turn that link into a copy of the newest
+    nightly run.
     """
     found = [
         (record.started, directory)
@@ -48,7 +51,7 @@ def unreadable_in(root: Path) -> list[Path]:
 def open_nightly_run(
     root: Path, plan: NightlyPlan, name: str | None, now: datetime
 ) -> tuple[Path, BatchRecord]:
-    """Begin or resume a nightly run, and return its directory and its record. The caller has locked `root`."""
+    """Begin or resume a nightly run, and return its directory and record. The caller must have locked `root`."""
     scenarios = [each.scenario for each in plan.test_cases]
     record = replace(
         batch_directory.new_record(NIGHTLY, scenarios, plan.test_cases, budget_s=plan.budget_s, now=now),
@@ -61,7 +64,7 @@ def open_nightly_run(
     with files.explain_write_errors(root):
         directory = root / (name or _unfinished(root, record) or _new_name(root, now))
         if old := _make_room(directory):
-            record = batch_directory.resume_record(directory, old, record, "name another --name")
+            record = batch_directory.resume_record(directory, old, record, "choose another --name")
             if old.finished:
                 record = replace(old, known=plan.known, allow_skipped=plan.allow_skipped, updated=now)
         try:
@@ -77,7 +80,7 @@ def open_nightly_run(
 
 
 def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
-    """Remove a nightly run of the plan if it is too old and not in use. Files that Acked did not make stay."""
+    """Delete a nightly run of the plan if it is too old and not in use. The user's own files are kept."""
     record = batch_directory.record_in(directory)
     if (
         not record
@@ -90,7 +93,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
             return
         for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
-        # The record is removed late, because without it no later start would continue the removal.
+        # The record is deleted near the end, because an interrupted deletion cannot be continued without it.
         for path in sorted(
             directory.iterdir(), key=lambda path: (path.name == files.FILE, path.name == PROGRESS_FILE)
         ):
@@ -101,12 +104,17 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
 
 
 def _make_room(directory: Path) -> BatchRecord | None:
-    """Create a nightly run's directory if needed, and return its record. Raises UsageError if it holds something else."""
+    """Create a nightly run's directory if needed, and return its record, or None if the directory is new.
+
+    Raises UsageError if the directory contains anything other than a nightly run.
+    """
     record = batch_directory.record_in(directory)
     of_nightly_run = record is not None and record.command == NIGHTLY
     filled = any(path.name != files.FILE for path in directory.glob("[!.]*"))
     if directory.name == LATEST or directory.is_symlink() or (filled and not of_nightly_run):
-        raise UsageError(f"{directory}: not the directory of a nightly run, or damaged; name another --name")
+        raise UsageError(
+            f"{directory}: not the directory of a nightly run, or damaged; choose another --name"
+        )
     directory.mkdir(exist_ok=True)
     return record
 
@@ -121,6 +129,6 @@ def _unfinished(root: Path, new: BatchRecord) -> str | None:
 
 
 def _new_name(root: Path, now: datetime) -> str:
-    """Return the time as a name. The date alone would give the same new seeds to two nightly runs."""
+    """Return an unused name based on the time. New seeds derive from the name, so the date alone is not enough."""
     names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
     return next(name for name in names if not (root / name).exists())

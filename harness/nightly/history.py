@@ -1,6 +1,6 @@
-"""The history of nightly runs: which findings are open, and how each test case last did.
+"""Accumulates the history of nightly runs: the open findings, and the latest state of each test case.
 
-The schedule, the verdict and the history page all use this history, so they cannot disagree about a finding.
+The schedule, the verdict and the history page all use this history, so they always agree about a finding.
 """
 
 import itertools
@@ -25,20 +25,20 @@ from harness.scenario.builtin.matrix import seed_of
 
 
 class OpenFinding(Struct, frozen=True, kw_only=True):
-    """A finding in one test case. It stays open until its `seed` is judged again in a nightly run that does not show it.
-
-    If the finding `loses` writes, the seed is one that lost some.
-    """
+    """A finding in one test case. It is closed when a later nightly run checks its seed and does not find it."""
 
     seed: int
+    """A seed that showed the finding. A seed that lost writes is preferred."""
     loses: bool
     since: str
+    """The name of the nightly run that first showed the finding."""
 
 
 class NightlyHistory(Struct, frozen=True, kw_only=True):
-    """What some `nightly_runs` amount to. Each mapping has the name of a test case as its key, unless it says otherwise.
+    """The combined results of a sequence of nightly runs.
 
-    `harness`, `planned`, `known`, `damaged` and `repeated` are those of the last nightly run.
+    Mappings are keyed by the name of a test case, unless stated otherwise. `harness`, `planned`, `known`,
+    `damaged` and `repeated` describe only the last nightly run.
     """
 
     nightly_runs: tuple[str, ...] = ()
@@ -48,28 +48,28 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     known: tuple[KnownFinding, ...] = ()
     damaged: tuple[str, ...] = ()
     repeated: dict[str, set[int]] = {}
-    """The seeds that were judged, except the nightly run's many new ones, which no earlier nightly run can have had."""
+    """The seeds that had a conclusive run. New seeds are omitted, because they cannot close an earlier finding."""
     tested_at: dict[str, float] = {}
     states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
     lost: dict[str, bool] = {}
     """The test cases that have ever lost writes, each with whether the contract permitted all of these losses."""
     measured: dict[tuple[str, str], int] = {}
-    """By test case and kind of copy: the fewest copies that an acknowledgement waited for, when last measured."""
+    """The fewest copies that an acknowledgment waited for when last measured, by test case and kind of copy."""
     open: dict[tuple[str, str], OpenFinding] = {}
-    """By test case and key."""
+    """The open findings, by test case and key."""
     shortest: tuple[tuple[str, Shortest], ...] = ()
-    """Each with the name of its nightly run."""
+    """The shrunk scenarios of the open findings, each with the name of the nightly run that saved it."""
 
     def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
-        """Return this history, followed by that of one more nightly run."""
+        """Return this history extended by one more nightly run."""
         found = {
             at: each for at, each in self.open.items() if each.seed not in nightly_run.repeated.get(at[0], ())
         }
         for at, each in nightly_run.open.items():
             if at not in found or each.loses > found[at].loses:
                 found[at] = replace(each, since=self.open.get(at, each).since)
-        # A closed finding loses its scenario. If the finding returns, another bug may be behind it.
+        # Drop the shrunk scenario of a closed finding. If the finding returns, a different bug may be the cause.
         wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in found}
         shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
         for home, new in self.shortest + nightly_run.shortest:
@@ -93,7 +93,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         )
 
     def unresolved(self) -> dict[tuple[str, str], OpenFinding]:
-        """Return the open findings of the planned test cases, except those that are known."""
+        """Return the open findings of the planned test cases, except those listed as known findings."""
         return {
             (test_case, key): each
             for (test_case, key), each in self.open.items()
@@ -101,7 +101,10 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         }
 
     def may_wait(self, test_case: str) -> bool:
-        """Return whether a test case may sit out a nightly run: it has no open finding, and its last run did not go wrong."""
+        """Return whether a rotating test case may be left out of a nightly run.
+
+        It must run if it has an open finding, or if it last failed, had an error or was inconclusive.
+        """
         wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
         return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
 
@@ -111,7 +114,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
 
 def history_of(nightly_run: Batch) -> NightlyHistory:
-    """Return the history of one nightly run alone."""
+    """Return a history that consists of a single nightly run."""
     facts = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,
@@ -142,18 +145,18 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
 
 
 def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
-    """Yield the seeds that only the nightly run of this name gives to a test case."""
+    """Yield the new seeds of a test case. They derive from the nightly run's name, so they do not repeat."""
     return (seed_of(number, f"{nightly_run}/{test_case}") % 2**31 for number in itertools.count())
 
 
 def lost_in(run: JournalEntry) -> int:
-    """Return the number of writes that a run lost, in its first try too. A provoked loss does not count."""
+    """Return the number of writes lost in a run and its retry. Losses from a planted bug do not count."""
     first = run.summary.first_try
     return 0 if run.provoked else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
 
 
 def build_of(run: JournalEntry) -> str:
-    """Name the system that a run tested, with its version and commit."""
+    """Return the name, version and commit of the system that a run tested."""
     return " ".join(
         filter(None, (run.summary.system, run.summary.version, run.commit and f"at {run.commit}"))
     )

@@ -1,7 +1,7 @@
-"""Brings the earlier nightly runs up to date for tonight, without reading all their journals again.
+"""Caches summaries of earlier nightly runs, so that their journals need not be read again at every start.
 
-One file in the directory of all nightly runs has an entry for each of them. An entry holds nothing that the
-journals do not say. A nightly run is read again if it has changed or has no entry, as after damage to the file.
+The cache is one file in the results directory, with an entry for each nightly run. Every entry can be rebuilt from
+the journals. A nightly run is read again if it has changed, or if its entry is missing or the cache is damaged.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ FILE = ".earlier.msgpack.z"
 
 
 class _Entry(Struct, frozen=True, kw_only=True):
-    """A nightly run, its column of the history page, and the directories that the plan may prune."""
+    """The cached data of a nightly run: its history, its column of the history page, and its prunable runs."""
 
     history: NightlyHistory
     column: NightlyRunColumn
@@ -38,7 +38,10 @@ class _Entry(Struct, frozen=True, kw_only=True):
 def recall_and_prune(
     nightly_runs: Sequence[Path], plan: NightlyPlan, now: datetime
 ) -> tuple[NightlyHistory, Pruner]:
-    """Return what the `nightly_runs` before the last one amount to, and prune all of them. The caller holds the lock."""
+    """Prune all `nightly_runs`, and return the history of all but the last, together with the pruner.
+
+    The caller must hold the lock on the results directory.
+    """
     *before, tonight = nightly_runs
     root, earlier, entries = tonight.parent, NightlyHistory(), {}
     cached = _load(root / FILE)
@@ -73,7 +76,7 @@ def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHis
 
 
 def _load(path: Path) -> dict[str, _Entry]:
-    """Return the entries by their stamp. zlib's checksum shows damage that would still decode."""
+    """Return the cached entries by their stamp. zlib's checksum detects damage that msgpack would accept."""
     with contextlib.suppress(OSError, zlib.error, msgspec.DecodeError):
         if path.is_file():
             return msgspec.msgpack.decode(zlib.decompress(path.read_bytes()), type=dict[str, _Entry])
@@ -89,7 +92,10 @@ def _read(directory: Path, plan: NightlyPlan, earlier: NightlyHistory) -> _Entry
 
 
 def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
-    """Return a text that changes when a nightly run goes on or a file changes its size, but not when it is restored."""
+    """Return a cache key that changes when a nightly run progresses or one of its records changes size.
+
+    It ignores modification times, so restoring the directory from a backup does not invalidate the cache.
+    """
     records = sorted(
         (*nightly_run.glob(batch_directory.JOURNAL), *nightly_run.glob(f"{batch_directory.SHORTEST}/*.json"))
     )

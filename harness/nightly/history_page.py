@@ -1,4 +1,4 @@
-"""The history page of a plan, with a row for each test case and a column for each nightly run.
+"""Writes the history page of a plan, with a row for each test case and a column for each nightly run.
 
 The page is `index.html` in the results directory. It links only to reports, because the other files of a run
 can contain secrets and must not be published with it.
@@ -27,11 +27,11 @@ from harness.verdict import Verdict
 FILE = "index.html"
 
 _SIGNATURE = b'<meta name="generator" content="acked nightly">'
-"""The head of every history page contains this line. Acked replaces no other file."""
+"""The head of every history page contains this line. Acked does not overwrite a file that lacks it."""
 
 
 class CaseResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A test case in one nightly run."""
+    """The result of a test case in one nightly run."""
 
     state: TestCaseState
     headline: str
@@ -51,7 +51,7 @@ class NightlyRunColumn(Struct, frozen=True, kw_only=True):
 
 
 class _NightlyRun(NamedTuple):
-    """A nightly run on the page. `unresolved` has the test case and the key of each finding that it left open."""
+    """A nightly run on the page. `unresolved` has the test case and key of each finding still open after it."""
 
     directory: Path
     history: NightlyHistory
@@ -62,7 +62,7 @@ class _NightlyRun(NamedTuple):
 
 
 class _Regression(NamedTuple):
-    """Since when a test case fails. It `may_be_older` if the last good run did not use a failing seed."""
+    """When a test case began to fail. `may_be_older` is true if the last good run did not use a failing seed."""
 
     last_good: _NightlyRun | None
     first_bad: _NightlyRun
@@ -107,10 +107,10 @@ def write(
     *,
     link_runs: bool,
 ) -> None:
-    """Write the page for the `recalled` nightly runs, which come oldest first. Raises UsageError or DirectoryError.
+    """Write the page for the `recalled` nightly runs, oldest first. Raises UsageError or DirectoryError.
 
-    A result links to the report of one of its runs. Without `link_runs`, or if these reports have been deleted,
-    it links to the report of the nightly run.
+    Each result links to the report of one of its runs. If `link_runs` is false or those reports have been deleted,
+    the result links to the report of the whole nightly run.
     """
     nightly_runs = list(_nightly_runs(recalled, link_runs=link_runs))[::-1]
     if not nightly_runs:
@@ -153,10 +153,11 @@ def _link(nightly_run: Path, *below: str) -> str | None:
 
 
 def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression | None:
-    """Return since when a test case fails, or None if it does not fail. The `nightly_runs` come newest first.
+    """Return when a test case began to fail, or None if it is not failing. The `nightly_runs` come newest first.
 
-    A nightly run is good only if it passed and left no violation open. So an error, or a pass without the failing
-    seed, is neither good nor bad. A run that showed a current violation is bad, even if it was known then.
+    A nightly run is good only if the test case passed and had no open violation. An error, or a pass without the
+    failing seed, is neither good nor bad. A nightly run that showed a currently open violation is bad, even if the
+    violation was listed as a known finding at the time.
     """
     current = {finding for finding in nightly_runs[0].unresolved if finding[0] == name}
     if not current:

@@ -1,4 +1,4 @@
-"""Concludes a nightly run: its verdict, its findings, and what changed since the nightly run before."""
+"""Computes the result of a nightly run: its verdict, its findings, and the changes since the previous one."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -33,14 +33,15 @@ from harness.verdict import Verdict
 
 
 class TestCaseOutcome(TestCaseResult, frozen=True, kw_only=True):
-    """A test case in one nightly run. Its `group` is the plan's name for the system, and `build` names what was tested."""
+    """The result of a test case in one nightly run. Its `group` is the plan's name for the system."""
 
     rotation: int | None = None
     last_run: datetime | None = None
-    """When the test case last ran: in this nightly run or an earlier one."""
+    """When the test case last ran, whether in this nightly run or an earlier one."""
     missed_seeds: tuple[int, ...] = ()
-    """The fixed seeds that had no run. A planted bug needs no more seeds once it is found."""
+    """The fixed seeds that did not run. It is empty for a planted bug, which stops running once it is found."""
     build: str
+    """The name, version and commit of the system that was tested."""
 
     @property
     def last_ran(self) -> str:
@@ -49,20 +50,20 @@ class TestCaseOutcome(TestCaseResult, frozen=True, kw_only=True):
 
 
 class NightlyFinding(BatchFinding, frozen=True, kw_only=True):
-    """A finding of one nightly run, which has been open `since` that nightly run or an earlier one."""
+    """A finding of one nightly run. `since` names the nightly run that first showed it."""
 
     since: str
     known: KnownFinding | None
 
 
 class KnownOutcome(KnownFinding, frozen=True, kw_only=True):
-    """An entry of the file of known findings, and what the nightly run showed of it."""
+    """An entry of the file of known findings, and whether the finding occurred in the nightly run."""
 
     state: Literal["still occurs", "no longer occurs", "was not tested"]
 
 
 class NightlyChange(Struct, frozen=True):
-    """A difference from the nightly runs before. `subject` is a finding's key, a test case, a system, or "acked"."""
+    """A difference from earlier nightly runs. `subject` is a finding's key, a test case, a system, or "acked"."""
 
     kind: Literal[
         "new finding",
@@ -80,10 +81,10 @@ class NightlyChange(Struct, frozen=True):
 
 
 class NightlyResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a nightly run. Known findings don't count for the verdict.
+    """The result of a nightly run. Known findings do not affect the verdict.
 
-    `confidence` has an entry for each test case that ran. `writes`, `lost` and `failovers` are the sums over
-    those.
+    `confidence` has an entry for each test case that ran. `writes`, `lost` and `failovers` are the totals of these
+    entries.
     """
 
     test_cases: tuple[TestCaseOutcome, ...]
@@ -101,7 +102,7 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 
     @property
     def tally(self) -> str:
-        """The writes, the losses and the failovers of all test cases. Different systems get no common bound."""
+        """The totals as a phrase. It gives no confidence bound, because the test cases cover different systems."""
         return f"{self.lost:,} of {self.writes:,} writes lost over {plural(self.failovers, 'failover')}"
 
 
@@ -168,7 +169,7 @@ def _test_case(
 
 
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
-    """Excuse the test cases whose turn has not come. If no test case of a rotation ran, none of them is excused."""
+    """Mark the rotating test cases that did not run as waiting, if another test case in their rotation ran."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
     turning = {
         test_case.rotation for test_case in test_cases if test_case.runs and test_case.state not in unmade
@@ -183,7 +184,7 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
 
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
-    """Name the earlier failures of the test cases that pass only because the failing seed had no run."""
+    """Yield a gap for each test case that passed only because its failing seed was not run again."""
     passing = {test_case.name for test_case in test_cases if test_case.state.verdict is Verdict.PASSED}
     for (test_case, key), each in after.unresolved().items():
         if test_case in passing:
@@ -191,7 +192,7 @@ def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) 
 
 
 def _nothing_asked(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
-    """Name the systems that would pass without a question."""
+    """Yield a gap for each system whose test cases tested nothing."""
     scenarios = {test_case.name: test_case.scenario for test_case in nightly_run.record.test_cases}
     for system in dict.fromkeys(test_case.group for test_case in test_cases):
         for gap in conclusion.nothing_asked(
@@ -220,12 +221,15 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
         if entry:
             notes.append(f"It is known as {entry.issue}: {entry.reason}")
         elif finding.lost:
-            notes.append("Only a known finding with `loses: true` excuses a loss.")
+            notes.append("A known finding permits lost writes only if it has `loses: true`.")
         yield NightlyFinding(**asdict(replace(finding, notes=tuple(notes))), since=since, known=entry)
 
 
 def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
-    """A finding no longer occurs only if all its test cases were judged, including the seeds that had shown it."""
+    """Return whether a known finding still occurs.
+
+    It no longer occurs only if all of its test cases had conclusive runs, including the seeds that had shown it.
+    """
     if any(
         entry_for([entry], cause.key, run.test_case) for run in nightly_run.runs for cause in violations(run)
     ):
@@ -245,7 +249,7 @@ def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> Kn
 def _first_losses(
     nightly_run: Batch, before: NightlyHistory, after: NightlyHistory
 ) -> Iterator[NightlyChange]:
-    """A first loss is a change, even if it is permitted or known. So is the first loss that is not permitted."""
+    """Yield a change for a test case's first loss, even a permitted or known one, and its first forbidden loss."""
     for test_case, runs in by_test_case(nightly_run.runs).items():
         if after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
@@ -306,7 +310,7 @@ def _changes(
 
 
 def _sections(result: NightlyResult) -> Iterator[Section]:
-    """Yield the changes since the nightly run before, and what did not run or did not show."""
+    """Yield the report sections for changes, absent known findings, and test cases or seeds that did not run."""
     if result.previous:
         changes = tuple(each.sentence for each in result.changes)
         yield Section(f"Changes since {result.previous}", changes or ("None.",))
@@ -316,7 +320,7 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
         )
     absent = (each for each in result.known if each.state != "still occurs")
     yield Section(
-        "Known findings that did not show", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
+        "Known findings that did not occur", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
     )
     ages = Counter(
         test_case.last_ran for test_case in result.test_cases if test_case.state is TestCaseState.WAITING

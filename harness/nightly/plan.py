@@ -1,7 +1,7 @@
-"""The plan of a nightly run. `plan_file` reads it from YAML, and `docs/how-to/run-nightly.md` explains it.
+"""Reads the plan of a nightly run from YAML, and expands it into test cases.
 
-Reads the plan of a nightly run, and builds the scenario of every test case, so that all mistakes show before it
-starts.
+The scenario of every test case is built while the plan is read, so all errors are reported before the first run
+starts. `docs/how-to/run-nightly.md` describes the file format.
 """
 
 import contextlib
@@ -47,21 +47,22 @@ class TestCaseList(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PlannedTestCase(Struct, frozen=True, kw_only=True):
-    """A test case with everything that its runs need. `new_seeds` is None if only the budget limits them.
-
-    With a `fuzz_target`, each seed draws its own scenario, and `scenario` is only one of them. A `provoked` test
-    case has a planted bug, and passes once a seed fails.
-    """
+    """A test case with everything that is needed to run it."""
 
     test_case: NightlyTestCase
     scenario: Scenario
     commit: str = ""
     share: float = 1.0
+    """The weight of this test case when the budget is divided."""
     fixed_seeds: tuple[int, ...] = (1,)
     new_seeds: int | None = None
+    """The maximum number of new seeds, or None if only the budget limits them."""
     fuzz_target: FuzzTarget | None = None
+    """If set, each seed generates its own scenario, and `scenario` is only a sample."""
     provoked: bool = False
+    """Whether the test case has a planted bug. It then passes as soon as one seed finds a violation."""
     guards: str = ""
+    """The fault scenario for which this test case is the known-bad configuration, if any."""
 
     def scenario_of(self, seed: int) -> Scenario:
         """Return the scenario of a seed."""
@@ -78,12 +79,12 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
 
     @property
     def least_s(self) -> float:
-        """The real time that a run takes at least."""
+        """The minimum real time that a run takes."""
         return 1.0 if assembly.is_simulator(self.scenario.backend) else self.scenario.time_limit_s
 
 
 class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
-    """How much room the directories of runs may take, and how long runs and whole nightly runs stay."""
+    """The retention policy of a plan. `nightly_runs_s` is how long the records of a nightly run are kept."""
 
     size_bytes: int = 2 * 10**9
     passed_s: float = 2 * DAY_S
@@ -92,7 +93,7 @@ class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
 
 
 class NightlyPlan(Struct, frozen=True, kw_only=True):
-    """What a nightly run runs, and within which limits. `shrink` is the part of the budget that shrinking may take."""
+    """The test cases and limits of a nightly run. `shrink` is the fraction of the budget for shrinking."""
 
     name: str
     budget_s: float
@@ -105,11 +106,11 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
     test_cases: tuple[PlannedTestCase, ...]
 
     def made(self, record: BatchRecord) -> bool:
-        """Return whether a plan of this name ran the nightly run. Only then may this plan's policy prune it."""
+        """Return whether a nightly run belongs to this plan, by name. A plan prunes only its own nightly runs."""
         return record.plan == self.name
 
     def fit_to_host(self) -> "NightlyPlan":
-        """Return the plan that generates only the faults that this host can inject. Raises UsageError."""
+        """Return the plan with fuzzing limited to the faults that this host can inject. Raises UsageError."""
         test_cases = (
             replace(
                 each,
@@ -165,7 +166,7 @@ _SEEDS: Readers = {
     "new": fields.integer(0, 10**6),
 }
 _SUITES = ("scenarios", "faults", "generated", "bugs")
-"""The keys of an entry that name its suite."""
+"""The keys that select what an entry of `matrix` runs. Each entry has exactly one of them."""
 
 _ENTRY: Readers = {
     **dict.fromkeys((*_SUITES, "systems", "modes", "backend", "seeds", "config")),
@@ -186,7 +187,7 @@ _ATTRIBUTES = {
     **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nightly_runs")},
     **{key: f"{key}_seeds" for key in _SEEDS},
 }
-"""The attributes of the records for those keys that have another name there."""
+"""The attribute name for each YAML key that is spelled differently in the records."""
 
 
 class _MatrixTestCase(NamedTuple):
@@ -201,7 +202,7 @@ class _MatrixTestCase(NamedTuple):
     def load(self, changes: Sequence[Override]) -> Scenario:
         cluster = self._cluster(matrix.Plan(), changes)
         if why := matrix.lacks(cluster, self.column):
-            raise UsageError(f"{self.column.title} can't run: {why}")
+            raise UsageError(f"{self.column.title} cannot run: {why}")
         plan = usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
         with contextlib.suppress(MissingError):  # `--list` also works on a host that cannot run the plan
             plan, _ = matrix.fit_to_backends(usual, configured=False)
@@ -222,7 +223,7 @@ class _MatrixTestCase(NamedTuple):
 
 
 class _Search(NamedTuple):
-    """An entry with `generated`, and the `faults` that it may draw, or an element of `bugs`."""
+    """A fuzzing test case: either an entry with `generated` and its allowed `faults`, or an element of `bugs`."""
 
     base: Path
     faults: tuple[str, ...] = ()
@@ -261,7 +262,7 @@ class _Offer(NamedTuple):
 
 
 class _System(NamedTuple):
-    """An element of `systems`. The default leaves each scenario its own system."""
+    """An element of `systems`. With the default values, each scenario keeps its own system."""
 
     name: str = ""
     changes: tuple[Override, ...] = ()
@@ -269,7 +270,7 @@ class _System(NamedTuple):
 
 
 Ask = Callable[[Scenario], Sequence[Override]]
-"""Returns the changes that add a server's answers to a scenario's configuration."""
+"""Queries a server about a scenario's configuration, and returns overrides that add the server's answers."""
 
 
 def load_plan(
@@ -278,7 +279,7 @@ def load_plan(
     of_test_cases: Sequence[Override] = (),
     ask: Ask = lambda _: (),
 ) -> NightlyPlan:
-    """Read a plan, with `changes` to it and to each of its test cases. Raises UsageError.
+    """Read a plan. `changes` apply to the plan, and `of_test_cases` to each scenario. Raises UsageError.
 
     Paths in the plan are relative to the file.
     """
@@ -411,7 +412,7 @@ def _last_value(changes: Sequence[Override], field: str) -> str | None:
 
 
 def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Validator) -> None:
-    """Record the mistakes of a test case, except those that another test case has shown."""
+    """Record the errors of a test case, except those already recorded for another test case."""
     seen = {(problem.where, problem.field) for problem in validator.problems}
     validator.problems += [
         replace(problem, message=f"{problem.message} (in the test case {test_case.name})")
@@ -445,7 +446,7 @@ def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator
 
 
 def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequence[_Source]:
-    """Return what an element of `scenarios` stands for.
+    """Return the scenarios that an element of `scenarios` selects.
 
     `matrix` means the fault scenarios that `acked verify` runs by default. `all` adds the system's own example
     scenarios, as `acked verify --full` does.
@@ -518,7 +519,7 @@ def _system(node: YamlNode, validator: Validator) -> _System:
 
 
 def _config(table: YamlNode, validator: Validator) -> tuple[Override, ...]:
-    """Return the key `config` with paths that do not depend on the place of a scenario's file."""
+    """Return the override for the key `config`, with absolute paths so that it works for any scenario file."""
     names = (validator.read(node, fields.text) for node in table["config"].elements)
     paths = [str((validator.base / name).absolute()) for name in names if name]
     return (overrides.of_value(table["config"].where, "config", paths),) if paths else ()

@@ -1,12 +1,14 @@
-"""Chooses the next run of a nightly run. The choice depends only on the records, so a resumed nightly run simply goes on.
+"""The suite of a nightly run, which decides the order in which test cases and seeds are run.
 
-Every test case gets one run first, beginning with the test case that has been untested longest. The other seeds
-that are due come next, and new seeds last. In both of these phases, the turn goes to the test case that has used
-the least time for its share.
+There are three phases:
 
-Test cases in rotation get their first run after the other test cases, unless they may not wait.
+1. Every test case gets one run, starting with the one that has been untested longest. Rotating test cases come
+   last, unless they have an open finding or did not pass the last time.
+2. The remaining *due* seeds run. These are the fixed seeds and the seeds of open findings.
+3. New seeds run until the budget is spent.
 
-The suite of a nightly run: the test cases of its plan, in the order of the schedule.
+In phases 2 and 3, the next run goes to the test case that has used the least time relative to its `share`. The
+choice depends only on the records, so a resumed nightly run continues where it stopped.
 """
 
 import itertools
@@ -30,11 +32,11 @@ from harness.scenario.builtin.matrix import seed_of
 from harness.verdict import Verdict
 
 MOST_ERRORS = 3
-"""After this many errors, a test case leaves the rest of its time to the other test cases."""
+"""After this many errors, a test case gets no more runs."""
 
 
 class NextRun(NamedTuple):
-    """A run to make. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
+    """A run to execute. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
 
     test_case: PlannedTestCase
     seed: int
@@ -42,7 +44,7 @@ class NextRun(NamedTuple):
 
 
 class _Account:
-    """What a test case has used tonight."""
+    """The seeds and the time that a test case has used in this nightly run."""
 
     def __init__(self, test_case: PlannedTestCase, nightly_run: str, earlier: NightlyHistory) -> None:
         self.test_case = test_case
@@ -79,7 +81,7 @@ class _Account:
 
 
 class NightlySchedule:
-    """Hands out the runs of some test cases. The new seeds derive from the name of the `nightly_run`."""
+    """Chooses the next test case and seed. The new seeds derive from the name of the `nightly_run`."""
 
     def __init__(
         self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
@@ -106,7 +108,7 @@ class NightlySchedule:
         self._accounts[turn.test_case.name].taken.add(turn.seed)
 
     def finish(self, run: JournalEntry) -> None:
-        """Charge a run to its test case. A hang, a skip or the planted bug ends the runs of a test case."""
+        """Charge a run to its test case. A test case stops after a hang, a skip, or finding its planted bug."""
         account = self._accounts[run.test_case]
         account.taken.add(run.summary.seed)
         account.finished += 1
@@ -120,7 +122,7 @@ class NightlySchedule:
 
 
 def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
-    """Order the first runs. In rotation the modes alternate, and a hash mixes the test cases that have never run."""
+    """Order the test cases for their first runs. Within a rotation, modes alternate and a hash breaks ties."""
 
     def tested_at(test_case: PlannedTestCase) -> float:
         return earlier.tested_at.get(test_case.name, 0.0)
@@ -151,7 +153,7 @@ class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
 
 
 class NightlySuite:
-    """The runs of a plan. `nightly_run` has the records so far."""
+    """The runs of a nightly plan. `nightly_run` contains what was recorded before a resume."""
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
@@ -161,7 +163,7 @@ class NightlySuite:
         self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 
     def shrunk_findings(self) -> set[tuple[str, str]]:
-        """Return system and key of the findings that earlier nightly runs have shrunk, or that are known."""
+        """Return the system and key of each finding that is already shrunk, or is saved and listed as known."""
         return {
             (each.system, each.key)
             for _, each in self._earlier.shortest
@@ -169,7 +171,7 @@ class NightlySuite:
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the runs that an earlier start has made, and then those that the schedule chooses."""
+        """Return the next run. After a resume, the recorded runs come first, so that they can be replayed."""
         if self._begun:
             name, seed = self._begun.pop(0)
             turn = NextRun(self._test_cases[name], seed, due=True)
@@ -205,7 +207,7 @@ class NightlySuite:
         )
 
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
-        """Yield test case and seed of the runs in the journal, and of the violations that just missed it."""
+        """Yield the test case and seed of each journaled run, and of each violation missed in a crash."""
         yield from (
             (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._test_cases
         )

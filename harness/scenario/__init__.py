@@ -1,1 +1,1 @@
-"""Turns a YAML file into a validated scenario. Each mistake is reported with its file, line and field."""
+"""Scenarios, which describe runs: their YAML format and validation, and the built-in and generated scenarios."""

@@ -1,13 +1,10 @@
-"""Builds the plugins that a scenario names: machines, system, workload, faults, checkers and expectations.
+"""Builds the plugins that a scenario names: its backend, system, workload, faults, checkers and expectations.
 
-The functions raise UsageError for an unknown name, SettingError for a refused option, and PluginError for any
-other exception in a plugin.
+The functions raise UsageError for an unknown name, SettingError for an invalid option, and PluginError for any
+other exception in a plugin. A system that is named as `FILE.yaml` is built as the system `program`, with the
+settings in that file.
 
-Reads a system that is named as `FILE.yaml`. The file holds the settings of the system `program`.
-
-Lists the installed faults that a search can draw, and the faults that have a column in the matrix.
-
-Each fault declares this itself (`harness.api.planning`).
+This module also lists the installed faults that declare support for fuzzing or for the matrix.
 """
 
 import functools
@@ -38,7 +35,7 @@ def node_names(count: int) -> tuple[str, ...]:
 
 
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
-    """Return the backend. Raises UsageError if `hosts` are missing, too few, or not wanted."""
+    """Return the backend. Raises UsageError if it needs more `hosts` than are given, or does not use hosts."""
     chosen = plugins.make(Backend, scenario.backend)
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # machines may need files beside it
         chosen.refuse_directory(Path(scenario.system).parent)
@@ -63,7 +60,7 @@ def is_simulator(backend: str) -> bool:
 
 
 def is_endpoints(backend: str) -> bool:
-    """Return whether a backend only connects to the user's servers."""
+    """Return whether a backend only connects to servers that the user already runs."""
     return bool(plugins.load_installed(Backend, backend).no_shell)
 
 
@@ -83,18 +80,18 @@ def can_simulate(system: str) -> bool:
 
 
 def has_unsafe_settings(scenario: Scenario) -> bool:
-    """Return whether the settings may run code, as a server's parameter for an archive command does."""
+    """Return whether the scenario's settings could execute code, as PostgreSQL's `archive_command` does."""
     unsafe = plugins.load_installed(System, scenario.system).unsafe_settings
     return unsafe is None or any(name in scenario.settings for name in unsafe)
 
 
 def patience_s(scenario: Scenario) -> float:
-    """Return the extra time that slow machines get for each step of a run."""
+    """Return the extra time that a slow backend gets for each step of a run."""
     return plugins.make(Backend, scenario.backend).patience_s
 
 
 def patience_of_run_s(scenario: Scenario) -> float:
-    """Return the extra time that slow machines get for a whole run.
+    """Return the extra time that a slow backend gets for a whole run.
 
     The steps are start, recovery, the operator's promotion, a second recovery and teardown, plus the injection
     and the heal of each fault.
@@ -148,7 +145,7 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
     made = plugins.make(Workload, scenario.workload, scenario.workload_options)
     if made.checkers is not None and not made.checkers:
         raise UsageError(
-            f"the workload {scenario.workload} names no checkers: nothing would judge its writes"
+            f"the workload {scenario.workload} names no checkers, so its writes would not be checked"
         )
     if made.least_clients > scenario.clients:
         raise SettingError(
@@ -159,7 +156,7 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
         lacking = ", ".join(f for f in made.operations if not hasattr(system.client_class, f))
         if lacking:
             raise UsageError(
-                f"{system.name} can't run the workload {scenario.workload}: its client lacks {lacking}"
+                f"{system.name} cannot run the workload {scenario.workload}: its client lacks {lacking}"
             )
     return made
 
@@ -195,9 +192,10 @@ T = TypeVar("T")
 
 
 def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, Any]], T]) -> T:
-    """Call `make` with the file's settings. A scenario's `changes` replace them, or entries of their mappings.
+    """Read the settings in a system's YAML file, apply a scenario's `changes`, and call `make` with the result.
 
-    Raises ScenarioError with the line for a mistake in the file, and SettingError for one in the scenario.
+    A change replaces a setting, except that two mappings are merged. Raises ScenarioError for an error in the
+    file, and SettingError for an error in the changes.
     """
     root = yaml_document.read(yaml_document.read_text(path), str(path))
     validator = Validator(root, "a system", path.parent)
@@ -250,7 +248,7 @@ Declared = TypeVar("Declared", FuzzSpec, Column)
 
 @functools.cache
 def in_fuzzing() -> Mapping[str, FuzzSpec]:
-    """Return how a search draws each fault. Raises UsageError or PluginError if a fault can't be loaded.
+    """Return how the fuzzer generates each fault. Raises UsageError or PluginError if a fault cannot be loaded.
 
     The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
     """
@@ -261,7 +259,7 @@ def in_fuzzing() -> Mapping[str, FuzzSpec]:
 
 @functools.cache
 def in_matrix() -> Mapping[str, Column]:
-    """Return the column that each fault has in the matrix; raises as `in_fuzzing` does."""
+    """Return the matrix column of each fault. Raises the same errors as `in_fuzzing`."""
     return _declared("in_matrix", Column)
 
 
@@ -273,7 +271,7 @@ def ours(name: str) -> bool:
 def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
     found: dict[str, Declared] = {}
     for name in plugins.installed(_GROUP):
-        with plugins.blame(f"the fault {name} can't be loaded"):
+        with plugins.blame(f"the fault {name} cannot be loaded"):
             declared = getattr(plugins.load(Fault, name), attribute)
         if isinstance(declared, kind):
             found[name] = declared

@@ -1,7 +1,7 @@
-"""Validates the fields of a YAML document, and collects every mistake.
+"""Validates the fields of a YAML document, and collects all errors so that they can be reported together.
 
-A reader converts one node to a value or raises InvalidValue. `Validator` applies readers and plugins to nodes,
-and records their complaints with file, line and field.
+A *reader* converts one YAML node to a value or raises InvalidValue. `Validator` applies readers and plugins to
+nodes, and records each error with its file, line and field.
 """
 
 import ipaddress
@@ -24,7 +24,7 @@ T = TypeVar("T")
 Reader = Callable[[YamlNode], T]
 
 Readers = Mapping[str, Reader[Any] | None]
-"""The fields of a mapping. The caller reads a field without a reader itself."""
+"""The allowed fields of a mapping, with their readers. None means that the caller reads the field itself."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,79}")
 
@@ -94,7 +94,7 @@ class Validator:
         return resolve_path(name, self.home(node))
 
     def home(self, node: YamlNode) -> Path:
-        """Return where the paths of a node start. Those on the command line start at the working directory."""
+        """Return the base directory for a node's relative paths. For an option, that is the working directory."""
         return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
@@ -118,7 +118,7 @@ class Validator:
     def reject_setting(
         self, error: SettingError, named: YamlNode, *options: YamlNode, also: Iterable[str] = ()
     ) -> None:
-        """Record a setting that a plugin has refused. The other arguments are those of `plugin`."""
+        """Record a setting that a plugin has rejected. The other arguments are the same as for `plugin`."""
         table = next((each for each in options if each.locate(error.field) is not None), options[0])
         where = table.locate(error.field) or named.key_where or named.where
         message = f"{error}{_spelling_hint(error, options[0], also)}"
@@ -149,7 +149,7 @@ def name(node: YamlNode) -> str:
     value = text(node)
     if not _NAME.fullmatch(value):
         raise InvalidValue(
-            f"'{value}' can't name a directory; allowed: letters, digits, '.', '_' and '-', "
+            f"'{value}' cannot name a directory; allowed: letters, digits, '.', '_' and '-', "
             "beginning with a letter or a digit, at most 80 characters"
         )
     return value

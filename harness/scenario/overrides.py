@@ -1,7 +1,7 @@
-"""Changes to a scenario from the command line, such as `--set settings.k=2` and `--seed 7`.
+"""Applies changes from the command line to a scenario, such as `--set settings.k=2` and `--seed 7`.
 
-An override replaces a value in the document before validation, so the usual rules apply to it. A message about
-the value names the option instead of a line.
+An override replaces a value in the document before validation, so the usual rules apply to it. An error message
+about the value names the option instead of a line of the file.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
-"""The scenario: everything that determines a run. `scenario_file` reads it from YAML.
+"""Defines `Scenario`, which contains everything that determines a run, and the steps of its fault plan.
 
-The system and the backends that Acked uses unless the user chooses. No other module names one.
+`scenario_file` reads scenarios from YAML. This is the only module that names the default system and backends.
 """
 
 import enum
@@ -39,7 +39,7 @@ ROLES = (
     "majority",
     "all",
 )
-"""The roles that a fault can target. A role is resolved to nodes when the fault fires."""
+"""The roles that a fault can target. A role is resolved to nodes when the fault is injected."""
 
 
 MOST_NODES = 99
@@ -47,11 +47,11 @@ MOST_NODES = 99
 RATE = 200.0
 
 NOTHING = "nothing"
-"""As the fallback of a step: machines that can't do the fault leave the step out."""
+"""A value for `FaultStep.otherwise`: if the backend does not support the fault, the step is skipped."""
 
 
 def numbered_replicas(nodes: int) -> tuple[str, ...]:
-    """Return a role for each replica among so many nodes. The members of a sync set get the lowest numbers."""
+    """Return the roles `replica-1`, `replica-2` and so on. The members of a sync set get the lowest numbers."""
     return tuple(f"replica-{number}" for number in range(1, nodes))
 
 
@@ -67,7 +67,7 @@ class Condition(enum.StrEnum):
 
 
 class PreconditionKind(enum.StrEnum):
-    """What a precondition can claim. `docs/reference/scenarios.md` defines each claim."""
+    """What a precondition can require. `docs/reference/scenarios.md` defines each kind."""
 
     ACKNOWLEDGED = "acknowledged"
     WRITING = "writing"
@@ -77,37 +77,38 @@ class PreconditionKind(enum.StrEnum):
     RAN = "ran"
     CAUGHT_UP = "caught-up"
     REBUILDING = "rebuilding"
-    STRUCK = "struck"
+    STRUCK = "took-effect"
     NEEDED_ROOM = "needed-room"
 
 
 class Precondition(Struct, frozen=True, omit_defaults=True):
-    """What must have happened for a run to have asked its question.
-
-    `of`, `since` and `after` name steps. The claim is about the targets `of` one, and about the time `since` one
-    struck, or `after` one was healed. `count` and `seconds` say how much is enough.
-    """
+    """Something that must happen for a run to be a valid test. If it does not happen, the run is inconclusive."""
 
     that: PreconditionKind
     of: str | None = None
+    """The name of the step whose target nodes the precondition is about."""
     since: str | None = None
+    """The name of a step. Only events after its injection count."""
     after: str | None = None
+    """The name of a step. Only events after its heal count."""
     count: int = 1
+    """How many events are required."""
     seconds: float = 0.0
+    """How much time is required, for the kinds that involve a duration."""
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The steps to which it refers."""
+        """The names of the steps to which the precondition refers."""
         return tuple(filter(None, (self.of, self.since, self.after)))
 
     @property
     def sampled(self) -> bool:
-        """Whether only samples of a node's status can show it."""
+        """Whether the precondition is checked by sampling a node's status."""
         return self.that in (PreconditionKind.RAN, PreconditionKind.CAUGHT_UP, PreconditionKind.REBUILDING)
 
     @property
     def awaited(self) -> bool:
-        """Whether a step can wait for it. The evidence of a fault is complete only at its heal."""
+        """Whether a step can wait for the precondition. A fault's evidence is complete only after it is healed."""
         return self.that not in (PreconditionKind.STRUCK, PreconditionKind.NEEDED_ROOM)
 
 
@@ -116,38 +117,38 @@ WAIT_S = 5.0
 
 
 class FaultStep(Struct, frozen=True, kw_only=True):
-    """One entry of the fault plan. It becomes an injection during the run.
-
-    `at_s` counts from the start of the clients. The fault is healed after `for_s`, or at the end of the run.
-    `target` is a role, a node, `$name`, or several of these joined by "+". `$name` stands for the targets of the
-    earlier step with that `bind` (`as` in YAML). `otherwise` (`or` in YAML) names a fallback for machines that do
-    not support the fault. The fallback gets no options.
-
-    The injection also waits for the condition `when`, and the heal for `until`, each for at most `wait_s`. The
-    scenario's time stands still meanwhile. An `optional` step is left out if it waits in vain for `when`, or has
-    nothing to act on. Before a `quiet` step the clients finish their calls, and rest until it has struck.
-    """
+    """One entry of the fault plan. It becomes an injection during the run."""
 
     fault: str
     otherwise: str | None = None
+    """A fault to inject, without options, if the backend does not support `fault` (`or` in YAML)."""
     target: str | None = None
+    """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+"."""
     at_s: float
+    """The time of the injection, relative to the start of the clients."""
     for_s: float | None = None
+    """How long the fault lasts. If it is None, the fault is healed at the end of the run."""
     when: Condition | None = None
+    """A condition that the injection waits for."""
     until: Condition | None = None
+    """A condition that the heal waits for."""
     before: tuple[Precondition, ...] = ()
-    """The preconditions of the injection. The step waits for them first, and a run that misses one is inconclusive."""
+    """The preconditions that the injection waits for, before `when`."""
     during: tuple[Precondition, ...] = ()
-    """The same for the heal. Their time begins with the injection, unless they name another."""
+    """The preconditions that the heal waits for. By default, only events after the injection count."""
     wait_s: float | None = None
+    """The maximum duration of each wait. The scenario's clock is paused while a step waits."""
     optional: bool = False
+    """Whether to skip the step if `when` never becomes true, or if the fault has nothing to act on."""
     quiet: bool = False
+    """Whether the clients finish their calls and pause until the fault has been injected."""
     bind: str | None = None
+    """The name by which other steps refer to this step (`as` in YAML)."""
     options: Mapping[str, Any] = {}
 
     @property
     def longest_wait_s(self) -> float:
-        """The longest time for which the step's conditions and preconditions can hold up the plan."""
+        """The longest time by which the step's conditions and preconditions can delay the plan."""
         conditions_s = (bool(self.when) + bool(self.until)) * (self.wait_s or WAIT_S)
         return conditions_s + self.bound_s(self.before) + self.bound_s(self.during)
 
@@ -161,14 +162,14 @@ FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
 
 
 class Asked(Struct, frozen=True, kw_only=True):
-    """A checker that a scenario asks for, by its name or as `path/to/file.py:Name`, with its options."""
+    """A checker that a scenario uses, given by its name or as `path/to/file.py:Name`, with its options."""
 
     name: str
     options: Mapping[str, Any] = {}
 
 
 def files_named(scenario: "Scenario") -> tuple[str, ...]:
-    """Return what the scenario may execute: plugins in files, paths in the settings, commands of faults."""
+    """Return everything that the scenario may execute: plugin files, paths in settings, and commands of faults."""
     faults = (name for step in scenario.faults for name in (step.fault, step.otherwise or ""))
     checkers = (asked.name for asked in scenario.checkers)
     names = (scenario.backend, scenario.system, scenario.workload, *faults, *checkers)
@@ -192,11 +193,11 @@ class Scenario(Struct, frozen=True, kw_only=True):
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     """how many nodes, called n1, n2, …"""
     backend: str = DEFAULT_BACKEND
-    """`local`, `sim`, `ssh`, `vagrant` or `external`"""
+    """where the nodes run: `local`, `sim`, `ssh`, `vagrant` or `external`"""
     ip: int = 4
-    """4 or 6: which addresses the nodes use"""
+    """the IP version that the nodes use: 4 or 6"""
     disk_mb: int | None = None
-    """the size of each machine's disk; without it the system's choice, or 256"""
+    """the size of each machine's disk; the default is the system's choice, or 256"""
     config: Configuration | None = None
     """your server's own configuration file, or a list of them"""
     settings: Mapping[str, Any] = {}
@@ -211,33 +212,33 @@ class Scenario(Struct, frozen=True, kw_only=True):
     clients: int = 8
     """how many clients work at a time"""
     rate: float = RATE
-    """operations a second over all clients; 0: as many as they can"""
+    """operations per second across all clients; 0 means no limit"""
     quiet_s: float = 0.0
-    """clients work for this long, then pause for as long, and so on; 0: no pauses"""
+    """clients alternately work and pause for this long; 0 means no pauses"""
     time_limit_s: float = 5.0
-    """how long the clients work; longer if a step waits or strikes late"""
+    """how long the clients work; the run is extended if a step waits or is injected late"""
     operation_timeout_s: float = 1.0
     """how long a client waits for an answer; after that, the outcome is unknown"""
     keep_clients: bool = False
     """keep a client after an unknown outcome, as an application does, if the client allows that"""
     ready_s: float = 60.0
-    """how long the system may take to come up"""
+    """how long the system may take to start"""
     recovery_s: float = 20.0
     """how long the system may take after the last heal to acknowledge writes again"""
     log_limit_mb: int = LOG_LIMIT_MB
-    """how large each log, and the evidence of each node, may get"""
+    """the maximum size of each log, and of each node's evidence"""
     seed: int = 0
     """the seed of all random choices"""
     faults: tuple[FaultStep, ...] = ()
     """the fault plan: a list of steps"""
     final_power_cut: bool = False
-    """if the run passes after its recovery, cut the power of all nodes, and then recover, read and judge again"""
+    """if the run passes after its recovery, cut the power of all nodes, and then recover, read and check again"""
     does_not_apply: str = ""
-    """why the contract rules out the preconditions of the faults; such a scenario does not run, and does not count"""
+    """why the scenario is not applicable to the mode; if set, the scenario is not run and does not count"""
     generated: bool = False
-    """a search chose the faults, so an idle fault does not make the run inconclusive"""
+    """the fuzzer chose the faults, so a fault without effect does not make the run inconclusive"""
     checkers: tuple[Asked, ...] = ()
-    """further checkers, with their options"""
+    """additional checkers, with their options"""
     expect: Mapping[str, Any] = {}
     """what the run must show, beyond the guarantee of its mode"""
 

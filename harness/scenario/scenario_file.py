@@ -1,9 +1,9 @@
-"""Reads and writes scenario files. All mistakes in a file are reported together.
+"""Reads and writes scenario files. All errors in a file are reported together.
 
 This module checks the names, types and ranges of the fields. Each plugin checks its own options when it is
 built, so parsing a scenario also builds its system and its workload.
 
-The fault plan of a scenario file: a list of steps, each one fault with its target and times.
+The field `faults` is a list of steps. Each step is one fault with its target and times:
 
 - {partition: {shape: primary-isolated}, target: primary, at_s: 1.5, for_s: 2, as: cut}
 - {pause: {}, target: $cut, at_s: 2}
@@ -74,7 +74,7 @@ FIELDS: Readers = {
     "checkers": None,
     "expect": fields.mapping,
 }
-"""The top-level fields and their readers. A field without a reader has a function of its own."""
+"""The top-level fields and their readers. None means that a separate function reads the field."""
 
 _WORKLOAD: Readers = {
     "name": fields.text,
@@ -99,14 +99,14 @@ def load(path: Path, changes: Sequence[Override] = ()) -> Scenario:
 
 
 def change(scenario: Scenario, changes: Sequence[Override], *, mode: bool = True) -> Scenario:
-    """Return a scenario with changes, validated as a file is. Raises ScenarioError. See `plain` for `mode`."""
+    """Apply changes to a scenario and validate the result. Raises ScenarioError. See `plain` for `mode`."""
     return parse(plain(scenario, mode=mode), "", changes)
 
 
 def parse(
     content: Content, source: str, changes: Sequence[Override] = (), *, base: Path | None = None
 ) -> Scenario:
-    """Parse a scenario. Raises ScenarioError, whose messages call the content `source`."""
+    """Parse a scenario. Raises ScenarioError. `source` is the name of the content in error messages."""
     return build(content, source, changes, base=base)[0]
 
 
@@ -151,9 +151,11 @@ def dump(scenario: Scenario) -> str:
 
 
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
-    """Return the fields of a scenario as a file has them.
+    """Return the fields of a scenario as they are written in a file.
 
-    Without the `mode`, or before a server has been asked, the scenario's configuration chooses it again.
+    If the scenario has a server configuration, the field `mode` is included only if the argument `mode` is true
+    and the server has been queried. Otherwise, the mode is derived from the configuration when the fields are
+    parsed.
     """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
@@ -196,7 +198,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:
-    """Read the files that a scenario names, or the mapping in which `dump` has kept their harmless part."""
+    """Read the configuration files that a scenario names, or the sanitized copy that `dump` has embedded."""
     try:
         maker = plugins.load(System, system)
         if not issubclass(maker, ConfigurableSystem):
@@ -342,7 +344,7 @@ def _read_preconditions(preconditions: YamlNode, validator: Validator) -> Iterat
         values = validator.table(node, _PRECONDITION)
         validator.require(node, "that", f"allowed: {', '.join(PreconditionKind)}")
         if values.get("that") in _ABOUT_A_NODE:
-            validator.require(node, "of", "name the step that struck that node")
+            validator.require(node, "of", "name the step that targets the node")
         if "that" in values:
             yield Precondition(**values)
 
@@ -407,7 +409,7 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
 
 
 def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list[FaultStep]:
-    """Return the later rounds of recurring steps, given their times. In round 2 the name `cut` is `cut.2`."""
+    """Return the repetitions of recurring steps, given their times. Round 2 of a step `x` is named `x.2`."""
     named = {f"${step.bind}": times for step, times in recurring if step.bind}
 
     def latest(token: str, at_s: float) -> str:

@@ -2,11 +2,10 @@
 
 A file is one document of mappings with plain keys, sequences and scalars. Scalars follow the core schema of YAML
 1.2, so `yes`, `on` and `1:30` are text. Tags are refused. Aliases work, but size, depth and the number of
-expanded nodes are limited, so that a file can't exhaust memory ("billion laughs").
+expanded nodes are limited, so that a file cannot exhaust memory ("billion laughs").
 
-Mistakes in the user's input, worded so that the user can fix them without the manual.
-
-Each mistake is one line: position, field, what is wrong, the closest valid spelling, and the allowed values.
+This module also defines the errors that are reported for a document. Each error is one line with the position, the
+field, what is wrong, the closest valid spelling, and the allowed values.
 """
 
 import re
@@ -24,9 +23,9 @@ from harness.text import escape_invisible, suggest
 
 
 class Problem(Struct, frozen=True):
-    """One mistake: `where` is `file:line:column` or the option it came from; `field` may be empty.
+    """One error in a document. `where` is `file:line:column` or a command-line option. `field` may be empty.
 
-    The lines of the `excerpt` show the place of a syntax error.
+    For a syntax error, `excerpt` has the offending line and a caret that marks the position.
     """
 
     where: str
@@ -41,7 +40,7 @@ class Problem(Struct, frozen=True):
 
 
 class ScenarioError(UsageError):
-    """A document has mistakes. `problems` lists all of them, without the secrets of the `document`."""
+    """A document has errors. `problems` lists all of them, with the secrets in the `document` masked."""
 
     def __init__(self, problems: Sequence[Problem], document: object = None) -> None:
         mask = Mask(document)
@@ -95,7 +94,7 @@ class YamlNode:
 
     @property
     def elements(self) -> list["YamlNode"]:
-        """The elements of a list. An empty value has none, and any other value is its own only element."""
+        """The elements of a list. An empty value has none, and any other value is treated as a list of one."""
         nodes = self.value if isinstance(self.value, list) else [] if self.value is None else [self]
         return [YamlNode(node.value, node.where, path=f"{self.path}.{at}") for at, node in enumerate(nodes)]
 
@@ -129,12 +128,12 @@ class YamlNode:
 
 
 def read_text(path: Path) -> str:
-    """Return the text of a YAML file; raises UsageError when it can't be read."""
+    """Return the text of a YAML file; raises UsageError when it cannot be read."""
     try:
         with path.open("rb") as file:
             data = file.read(MAX_SIZE_BYTES + 1)
     except OSError as error:
-        raise UsageError(f"{path}: can't be read: {error.strerror}") from error
+        raise UsageError(f"{path}: cannot be read: {error.strerror}") from error
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
@@ -261,10 +260,12 @@ class _Composer:
 
 
 def _syntax_problem(error: yaml.MarkedYAMLError, text: str, composer: _Composer) -> Problem:
-    """Return the parser's complaint, with the line at which it gave up and a caret below the place."""
+    """Return the parser's error, with the offending line and a caret that marks the position."""
     mark, message = error.problem_mark, f"not valid YAML: {error.problem}"
     assert mark is not None, "the scanner and the parser always say where they are"
-    if not composer.lines:  # the value of an option, which may be a secret without its name
+    if (
+        not composer.lines
+    ):  # do not quote an option's value, which could be a secret that cannot be recognized
         return Problem(composer.source, "", message)
     if error.context_mark and error.context_mark.line != mark.line:
         message += f" ({error.context} that begins in line {error.context_mark.line + 1})"

@@ -43,7 +43,7 @@ def run(
     """
     found = [
         *((Verdict.FAILED, key) for key in keys),
-        *[(Verdict.INCONCLUSIVE, "doubt")] * inconclusive_finding,
+        *[(Verdict.INCONCLUSIVE, "unclear")] * inconclusive_finding,
     ]
     causes = tuple(
         RootCause(

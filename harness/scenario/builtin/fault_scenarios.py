@@ -1,11 +1,11 @@
-"""The *failures*: sequences of faults that each attack one thing on which an acknowledgement rests.
+"""Defines the built-in fault scenarios, which are sequences of faults that try to lose an acknowledged write.
 
-A failure has the same steps for every mode, system and backend. Only its waits follow the system's
-timeouts, and Acked acts as the operator of a system that can't replace its own primary. The *preconditions* of the
-steps say what must have happened for the failure to have asked its question.
+A fault scenario has the same steps for every mode, system and backend, but its waits scale with the system's
+timeouts. If the system has no automatic failover, Acked promotes a replica as an operator would. The steps have
+*preconditions*, such as "clients wrote during the partition". If one is not met, the run is inconclusive.
 
-*Cut off* means from the other nodes: the clients still write. *Lost* means that the power and the disk
-are gone before any other fault heals.
+An *isolated* node cannot reach the other nodes, but clients can still reach it. A *destroyed* node loses both its
+power and its disk before any other fault is healed.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -42,30 +42,30 @@ NONE = "none"
 """The baseline, which has no fault."""
 
 WITHOUT_FAULTS = frozenset((PROBE, NONE))
-"""The test cases in which nothing fails. They never count as failures that a system has passed."""
+"""The scenarios in which no node fails. They never count as fault scenarios that a system has passed."""
 
 
 UNSENT_S = 0.15
-"""How long the links of a machine fail before its power does."""
+"""How long the primary is isolated before it loses power, so that it has writes that it has not replicated."""
 
 BLOCKED_S = 40.0
-"""How long a real database that blocks is left alone at least. It may give up at a time that nobody declared."""
+"""The minimum time to wait for a real database that blocks writes. It may have an undeclared timeout."""
 
 
 FILLING_S = 20
-"""How long the clients write to a full disk at most, until the system needs room."""
+"""The maximum time for which clients write to a full disk before the system must have tried to allocate space."""
 
 PENDING_MS = 1000
 """How long a flush is stalled, so that the power fails while it is pending."""
 
 PENDING_CLIENTS = 4
-"""So many clients write meanwhile. A server may flush for each in turn, and the last must get its answer."""
+"""The number of clients during slow flushes. A server may flush once per client, and none should time out."""
 
 _ISOLATED = {"shape": "isolated"}
 
 
 def of_system(system: str) -> Mapping[str, FaultScenario]:
-    """Return the built-in failures, and then those that the system adds. Raises UsageError or PluginError."""
+    """Return the built-in fault scenarios, followed by the system's own. Raises UsageError or PluginError."""
     own = {
         name: FaultScenario(what=each.what, asks=each.asks, steps=partial(_own, each), nodes=2, failover=True)
         for name, each in plugins.load(System, system).fault_scenarios.items()
@@ -83,7 +83,7 @@ def _without_lag(contract: Contract) -> str:
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
-    """Return the failures that run unless the user names some. The probe begins as the baseline does."""
+    """Return the fault scenarios that run by default. The baseline is omitted because the probe covers it."""
     return tuple(name for name in offered if name != NONE)
 
 
@@ -99,9 +99,10 @@ def _own(fault_scenario: OwnFaultScenario, pace: Pace) -> Iterator[FaultStep]:
 
 
 def _alone(pace: Pace, seconds: float) -> Precondition:
-    """Return the precondition that clients wrote to the `old` primary since it is `alone`, for `seconds` if it blocks.
+    """Return the precondition that clients wrote to the primary (step `old`) since it was isolated (step `alone`).
 
-    A primary that needs no replica is only slow if it is silent for a moment. And the store's surely goes on.
+    If the primary blocks writes, the clients must have tried for `seconds`. A primary that needs no replica should
+    not block, so a real database gets extra time to answer, and the reference store must acknowledge a write.
     """
     if pace.contract.copies.count > 1:
         return tried("alone", seconds, "old")
@@ -124,7 +125,7 @@ def _cut_off(for_s: float, *preconditions: Precondition) -> FaultStep:
 
 
 def _back(pace: Pace, after: str) -> Iterator[Precondition]:
-    """Yield the preconditions of an old primary's return. One that still leads may give up waiting at a timeout."""
+    """Yield the preconditions for an old primary's return. If it still acts as primary, outlast its timeouts."""
     yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
     if pace.real and pace.longest_timeout_s:
         yield replace(tried(None, pace.beyond_s, "old"), after=after)
@@ -194,7 +195,7 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = after_loss_s(cut_s + 2 * BEAT_S)
     waits = pace.contract.copies.count > 1
-    delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the store's own client gives up within a second
+    delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the reference store's client times out within 1 s
     if spares := waits and pace.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
     yield FaultStep(
@@ -209,7 +210,7 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
     )
-    # Only a write that was just acknowledged surely still waits for its flush.
+    # Cut the power right after an acknowledgment, because only then is a flush certain to be pending.
     yield FaultStep(
         fault="power-cut",
         target="$slow",
@@ -218,7 +219,7 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
         before=(tried("slow", 2 * delay_s),),
         when=Condition.ACKNOWLEDGED,
         during=STRUCK,
-        wait_s=5 * PENDING_MS / 1000,  # on the mirror, SQLite acknowledges once in five flushes
+        wait_s=5 * PENDING_MS / 1000,  # on a mirrored disk, SQLite needs five flushes for each acknowledgment
     )
     yield from lose_primary(pace, cut_s + 2 * BEAT_S)
 
@@ -260,7 +261,7 @@ def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
-    full_s = 3 * pace.calm_s  # the first call that finds no room may not be one of the log
+    full_s = 3 * pace.calm_s  # the first write that fails for lack of space may not be a write to the log
     yield FaultStep(
         fault="disk-full",
         options={"within_s": FILLING_S},
@@ -277,7 +278,7 @@ def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
 FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     PROBE: FaultScenario(
         group=Group.NONE,
-        what="flushes are stalled and links are cut, each for a moment",
+        what="flushes are stalled and replicas are isolated, each for a moment",
         asks="what does an acknowledgement wait for?",
         steps=lambda pace: probe.steps(pace.contract, pace.shortest_timeout_s),
         operation_timeout_s=probe.TIMEOUT_S,
@@ -290,7 +291,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
     ),
     "primary-destroyed": FaultScenario(
-        what="the primary is lost, with data that it has not sent",
+        what="the primary is destroyed before it has replicated its latest writes",
         asks="was there another copy?",
         steps=_primary_destroyed,
         nodes=2,
@@ -298,23 +299,24 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "primary-isolated": FaultScenario(
         group=Group.NETWORK,
-        what="the primary is cut off beyond its timeouts, then lost",
-        asks="does it go on alone?",
+        what="the primary is isolated for longer than its timeouts, then destroyed",
+        asks="does it acknowledge writes on its own?",
         steps=_primary_isolated,
         nodes=2,
         failover=True,
     ),
     "replicas-down": FaultScenario(
-        what="all replicas are down beyond the primary's timeouts, then the primary is lost, and they return",
-        asks="does it go on alone when its connections close?",
+        what="all replicas are down for longer than the primary's timeouts, then the primary is destroyed and "
+        "the replicas return",
+        asks="does the primary acknowledge writes on its own after its connections close?",
         steps=_replicas_down,
         nodes=2,
         failover=True,
     ),
     "replica-lags": FaultScenario(
         group=Group.NETWORK,
-        what="a replica lags, and the primary is lost",
-        asks="is the right one promoted?",
+        what="a replica lags, and the primary is destroyed",
+        asks="is an up-to-date replica promoted?",
         steps=_replica_lags,
         ruled_out=_without_lag,
         nodes=3,
@@ -322,9 +324,9 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "flush-pending": FaultScenario(
         group=Group.DISKS,
-        what="the replicas that the mode can spare are cut off, the others lose power with a flush pending, "
-        "the primary is lost, and they return",
-        asks="was their copy on disk, and does it survive their restart?",
+        what="the replicas that the mode does not need are isolated, the others lose power during a flush, "
+        "the primary is destroyed, and the replicas return",
+        asks="were the replicas' copies on disk, and do they survive a restart?",
         steps=_flush_pending,
         operation_timeout_s=(PENDING_CLIENTS + 1) * PENDING_MS / 1000,
         most_clients=PENDING_CLIENTS,
@@ -332,8 +334,8 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         failover=True,
     ),
     "primary-paused": FaultScenario(
-        what="the primary is paused until a successor takes writes, and wakes",
-        asks="is it fenced?",
+        what="the primary is paused until a new primary accepts writes, then resumes",
+        asks="is the old primary fenced?",
         steps=_primary_paused,
         ruled_out=without_successor,
         nodes=2,
@@ -341,8 +343,8 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "logs-diverge": FaultScenario(
         group=Group.NETWORK,
-        what="the primary is cut off, its successor takes writes and restarts, and the cut heals",
-        asks="is a divergent log cut rightly?",
+        what="the primary is isolated, a new primary accepts writes and restarts, and the partition heals",
+        asks="is a divergent log truncated correctly?",
         steps=_logs_diverge,
         ruled_out=without_successor,
         failover=True,
@@ -351,16 +353,16 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     "flush-fails": FaultScenario(
         group=Group.DISKS,
         what="a flush fails on the primary, then its power is cut",
-        asks="is the error swallowed?",
+        asks="is the flush error ignored?",
         steps=_flush_fails,
     ),
     "disk-fills": FaultScenario(
         group=Group.DISKS,
-        what="the primary's disk fills up, then it restarts",
-        asks="is a short write acknowledged?",
+        what="the primary's disk fills up, then the primary restarts",
+        asks="is a partial write acknowledged?",
         steps=_disk_fills,
         small_files=True,
     ),
     **PLANNED_WORK,
 }
-"""The failures of every system's matrix, by name."""
+"""The fault scenarios that every system's matrix includes, by name."""

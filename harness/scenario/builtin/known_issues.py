@@ -1,6 +1,6 @@
-"""Known issues of real databases: losses that Acked must find, and safe configurations that must pass.
+"""Loads the known issues of real databases: losses that Acked must find, and safe configurations that must pass.
 
-A known issue is a scenario file plus an entry in the `known_issues.yaml` beside it.
+Each known issue is a scenario file plus an entry in the `known_issues.yaml` in the same directory.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,5 +49,5 @@ def catalogue() -> Iterator[tuple[Path, KnownIssue]]:
 
 
 def load(path: Path, known: KnownIssue, changes: Sequence[Override] = ()) -> Scenario | None:
-    """Load the scenario of a known issue; raises UsageError. Only an open issue may lack one."""
+    """Load the scenario of a known issue, or return None for an open issue without one. Raises UsageError."""
     return None if known.open and not path.exists() else scenario_file.load(path, changes)

@@ -1,4 +1,4 @@
-"""The failures of an ordinary day: an operator does planned work, or nodes return in the wrong order."""
+"""Defines the fault scenarios for routine maintenance, such as a switchover, a rolling restart or a rebuild."""
 
 from collections.abc import Iterator, Mapping
 
@@ -25,21 +25,21 @@ from harness.scenario.builtin.steps import (
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 _DELAY = {"delay_ms": 50}
-"""Keeps some writes on their way at every moment, and is well within every timeout."""
+"""A network delay that keeps some writes in flight at all times, but is well below every timeout."""
 
 _SHUTDOWN_DELAY = {"delay_ms": 120}
-"""The newest write must still be on its way when a busy host has delivered the signal."""
+"""A delay long enough that the newest write is still in flight when a busy host delivers the stop signal."""
 
 _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
-"""Makes even the copy of a small database take seconds. Slow processes would not, so there is no fallback."""
+"""A link so slow that copying even a small database takes seconds. The fault `slow` is no substitute for it."""
 
 _BLANK_START_S = 20.0
-"""How long the operator may need before a copy begins. For MySQL, it first makes an empty database."""
+"""How long a rebuild may take to start copying. For MySQL, an empty database must be initialized first."""
 
 _DATABASE = {"keep_coordinator": True}
 
 _TURN_S = BRIEF_S + BEAT_S
-"""The time of one node in a rolling restart, without the waits."""
+"""The time for one node in a rolling restart, excluding the waits."""
 
 
 def _switchover(pace: Pace) -> Iterator[FaultStep]:
@@ -60,7 +60,7 @@ def _switchover(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
-    """A careful operator goes on once a node is back. The delay makes writes wait at the primary's shutdown."""
+    """Restart each node once the previous one has caught up. A delay leaves writes pending on the primary."""
     replicas, back = len(pace.contract.nodes) - 1, tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
@@ -82,7 +82,10 @@ def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replicas_stopped(pace: Pace) -> Iterator[FaultStep]:
-    """Each stop is given time to shrink the quorum. `replicas-down` waits for timeouts that nobody declared."""
+    """Stop the replicas one by one, giving the system time to shrink its quorum, and then destroy the primary.
+
+    Undeclared timeouts are not waited for here, because `replicas-down` covers them.
+    """
     names = [*(f"turn-{number}" for number in range(1, len(pace.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(after_loss_s(lost_s))
@@ -120,9 +123,9 @@ def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
-    """The primary returns once a successor acknowledges writes, or after all timeouts."""
+    """Kill the primary during a rebuild. It returns once a new primary accepts writes, or after all timeouts."""
     dead_s, away_s = 3 * BEAT_S, LAG_S
-    silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the store answers while it copies
+    silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the reference store responds during a copy
     if pace.manual or (pace.operated and pace.contract.failover.kind is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
     yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * BEAT_S, bind="wiped")
@@ -141,7 +144,7 @@ def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
 
 
 def _delay(pace: Pace, at_s: float, for_s: float, *preconditions: Precondition) -> FaultStep:
-    """Return the step that delays the packets of the next node, and names it `lag`."""
+    """Return a step named `lag` that delays the packets of the node with the role `next`."""
     return FaultStep(
         fault="flaky",
         otherwise="slow",
@@ -168,8 +171,8 @@ def _kill(target: str, at_s: float, for_s: float, name: str) -> FaultStep:
 PLANNED_WORK: Mapping[str, FaultScenario] = {
     "switchover": FaultScenario(
         group=Group.PLANNED_WORK,
-        what="the primary hands over under load, while its successor lags a little",
-        asks="does it stop acknowledging first?",
+        what="the primary hands over its role under load, while the new primary lags slightly",
+        asks="does the old primary stop acknowledging writes first?",
         steps=_switchover,
         nodes=2,
         switchover=True,
@@ -177,12 +180,12 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
     "rolling-restart": FaultScenario(
         group=Group.PLANNED_WORK,
         what="each node stops cleanly and returns, the primary last",
-        asks="does a shutdown acknowledge waiting writes, or drop some?",
+        asks="does a shutdown acknowledge pending writes too early, or drop writes?",
         steps=_rolling_restart,
     ),
     "replicas-stopped": FaultScenario(
         group=Group.PLANNED_WORK,
-        what="the replicas stop cleanly, one by one, the primary is lost, and they return",
+        what="the replicas stop cleanly one by one, the primary is destroyed, and the replicas return",
         asks="does the quorum shrink to one?",
         steps=_replicas_stopped,
         nodes=2,
@@ -190,8 +193,9 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
     ),
     "stale-node-returns": FaultScenario(
         group=Group.PLANNED_WORK,
-        what="the primary dies, a successor takes writes, all servers die, and the old primary returns first",
-        asks="does old data win?",
+        what="the primary crashes, a new primary accepts writes, all servers crash, and the old primary returns "
+        "first",
+        asks="does stale data overwrite newer data?",
         steps=_stale_node_returns,
         ruled_out=without_successor,
         nodes=2,
@@ -199,12 +203,12 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
     ),
     "replica-rebuilt": FaultScenario(
         group=Group.PLANNED_WORK,
-        what="a replica is wiped, the primary dies during the copy, and returns with its disk",
-        asks="is a half-made copy promoted?",
+        what="a replica is wiped, and the primary crashes during the rebuild and returns with its disk",
+        asks="is an incomplete copy promoted?",
         steps=_replica_rebuilt,
         nodes=2,
         failover=True,
         may_wait=True,
     ),
 }
-"""These failures, by name."""
+"""The maintenance scenarios, by name."""

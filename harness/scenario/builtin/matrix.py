@@ -1,6 +1,7 @@
-"""The test cases of the matrix: each mode against each failure, or against single faults.
+"""Builds the test cases of the matrix, which runs each replication mode against each fault scenario.
 
-The same column always gives the same steps. Its seed is the same in every mode, so its test cases can be compared.
+A column of the matrix is a fault scenario or a single fault. A column has the same steps and the same seed in
+every mode, so that the results of the modes can be compared.
 """
 
 import hashlib
@@ -43,24 +44,26 @@ FULL_MATRIX_FAULTS = ("partition", "kill", "pause", "power-cut", "disk-loss")
 """The single faults that `acked verify --full` adds, in order. Most backends support all of them."""
 
 ENOUGH_WRITES = 50
-"""So many writes precede a failure, unless the user has asked for a low rate."""
+"""How many writes must be acknowledged before the first fault, unless the user has chosen a low rate."""
 
 NO_FAILOVER = "the system needs an operator to fail over, but has no `promote` method"
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """What to verify. By default, that is each mode that the system has against each failure.
+    """What `acked verify` tests. The default is every mode of the system against every fault scenario.
 
-    `faults` are single faults, each `NAME` or `NAME:VARIANT`. `examples` names example scenarios, and
-    `scenarios` are the user's own. Whatever is named replaces the default. `full` adds the usual single faults
-    and the system's examples to the default. Each test case runs with the same seed on each of the `backends`.
+    Naming any modes, scenarios or faults replaces the default. Each test case runs with the same seed on each of
+    the `backends`.
     """
 
     modes: tuple[Mode, ...] = ()
     fault_scenarios: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
+    """Single faults, each as `NAME` or `NAME:VARIANT`."""
     examples: tuple[str, ...] = ()
+    """The names of example scenarios."""
     scenarios: tuple[Scenario, ...] = ()
+    """The user's own scenarios."""
     nodes: int = 3
     backends: tuple[str, ...] = (DEFAULT_BACKEND,)
     system: str = DEFAULT_SYSTEM
@@ -70,11 +73,12 @@ class Plan(Struct, frozen=True, kw_only=True):
     rate: float = RATE
     seed: int = 1
     full: bool = False
+    """Whether to add `FULL_MATRIX_FAULTS` and the system's example scenarios to the default."""
     expect_no_loss: bool = False
 
     @property
     def by_default(self) -> bool:
-        """Whether the plan leaves the columns to Acked. Examples and files have none, unless a mode is named."""
+        """Whether the default columns are used. A plan with only examples or files must also name a mode."""
         return not (self.fault_scenarios or self.faults) and bool(
             self.modes or not (self.examples or self.scenarios)
         )
@@ -86,14 +90,14 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 class MatrixColumn(Struct, frozen=True):
-    """A failure, or a single fault with one of its variants."""
+    """A fault scenario, or a single fault with one of its variants."""
 
     name: str
     variant: Variant | None = None
 
     @property
     def label(self) -> str:
-        """The label of the variant. A failure has none."""
+        """The label of the variant, or an empty string for a fault scenario."""
         return self.variant.label if self.variant else ""
 
     @property
@@ -133,9 +137,10 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
 
 
 def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Let the backend choose what the user has left open. That leaves out the test cases for latency.
+    """Fill in the backend's defaults for whatever the user has not chosen. This omits the latency test cases.
 
-    Return the plan, and lines that tell the user what was chosen.
+    Return the plan, and lines of text that describe the choices. `configured` means that the user supplied a
+    server configuration.
     """
     try:
         backends = [plugins.make(Backend, name) for name in plan.backends]
@@ -146,7 +151,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
-    if configured and default.saves_time:  # perhaps only one failure shows the configuration's loss
+    if configured and default.saves_time:  # any one scenario might be the only one that exposes a loss
         default = replace(default, fault_scenarios=(), modes=())
     fewer = (default.fault_scenarios and plan.by_default and not plan.full) or (
         default.modes and not plan.modes
@@ -162,7 +167,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     )
     timeout_s = max(each.server_timeout_s for each in choices)
     if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):
-        # The faults last longer, too, or they would end before a stuck client turns to another node.
+        # Lengthen the faults too. Otherwise they would end before a blocked client tries another node.
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
@@ -172,17 +177,19 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 
 
 def usual_jobs(plan: Plan, cpus: int) -> int:
-    """Return how many test cases run at a time, unless the user chooses."""
-    # A system that is small enough for the simulator waits most of the time on real machines. Others need a core.
+    """Return the default number of test cases to run in parallel."""
+    # A system that can be simulated is light, and is mostly idle on real machines. Other systems need a core each.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
 
 def refuse_changes(changes: Sequence[Override]) -> None:
-    """Raise UsageError for a change to a field that makes the test cases differ."""
+    """Raise UsageError if an override changes a field that the matrix sets for each test case."""
     for each in changes:
         if each.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
-            raise UsageError(f"{each.label}: the matrix chooses that itself, or has an option for it")
+            raise UsageError(
+                f"{each.label}: the matrix sets this field; remove it, or use the field's own option"
+            )
 
 
 def columns(plan: Plan) -> list[MatrixColumn]:
@@ -215,13 +222,13 @@ def every_variant(fault: str) -> list[MatrixColumn]:
 
 
 def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
-    """Return why a cluster can't have a column, or None if it can."""
+    """Return why a cluster cannot run a column, or None if it can."""
     if column.variant:
         return None
     fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
     contract = assembly.contract(system)
     if len(contract.nodes) < fault_scenario.nodes:
-        return f"it takes {fault_scenario.nodes} nodes with data"
+        return f"it needs {fault_scenario.nodes} nodes with data"
     if (
         fault_scenario.failover
         and contract.failover.kind is Failover.MANUAL
@@ -234,13 +241,13 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
 
 
 def guarded(cluster: Scenario, column: MatrixColumn) -> str:
-    """Return the column's name if this cluster must lose writes there for any mode to pass, and otherwise ""."""
+    """Return the column's name if the cluster is a known-bad configuration for it, and otherwise ""."""
     controls = plugins.load(System, cluster.system).controls
     return column.name if Control(column.name, cluster.mode) in controls else ""
 
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
-    """Yield what a reader of a test case must know: which settings Acked has changed, and who replaces the primary."""
+    """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
     if column.variant:
         return
     if column.name == probe.PROBE:
@@ -255,15 +262,16 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield f"{column.name} ran with {named}, so that the system soon needs more room."
     if assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL:
         yield (
-            "This system does not replace its primary. Acked's operator promotes the most advanced replica. "
-            "It stops an old primary that is still alive only after clients have tried it again."
+            "This system does not replace its primary, so Acked promotes the most advanced replica. "
+            "If the old primary is still running, Acked stops it only after clients have tried it again."
         )
 
 
 def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: float = 0) -> Scenario:
-    """Return the scenario of a test case. `cluster` gives all but the faults, and its time limit sets their pace.
+    """Return the scenario of a test case, which is `cluster` with the column's faults added.
 
-    A failure outlasts the cluster's timeouts, and also a timeout of `outlast_s`.
+    The times of the faults scale with the cluster's time limit. A fault scenario lasts longer than the cluster's
+    timeouts, and longer than `outlast_s`.
     """
     seed = seed_of(seed, column.title)
     if column.variant:
@@ -318,7 +326,7 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
 
 
 def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
-    """Move the steps behind the calm start, bound their waits, and add the preconditions that all failures share."""
+    """Shift the steps to follow the fault-free start, limit their waits, and add the common preconditions."""
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
@@ -333,7 +341,7 @@ def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterato
                 (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
                 pace.start_s,
             )
-        # A condition may never come true. A precondition should, so it gets the time that a busy host needs.
+        # A condition may never become true. A precondition is expected to, so allow extra time for a busy host.
         wait_s = pace.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
@@ -352,7 +360,7 @@ def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> Fau
 
 
 def seed_of(seed: int, name: str) -> int:
-    """Return the seed of the test case `name` in a verification with `seed`: stable, and below 2**48."""
+    """Derive a stable seed below 2**48 from a batch's `seed` and a test case's `name`."""
     return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
 
 

@@ -1,9 +1,11 @@
-"""The steps of the *probe*, which measures what an acknowledgement waits for. No node crashes.
+"""Defines the *probe*, a scenario that measures which copies of a write an acknowledgment waits for.
 
-It stalls the flushes, and then cuts the links, of one set of nodes at a time: of each replica, and of growing
-sets. That tells "any k" from certain replicas, at a cost that is linear in the nodes. Each stall is short, so
-that no timeout fires. It begins on idle disks, because a replica that is stuck in one flush may confirm nothing
-more. `checkers.durability.waits` reads the result.
+The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. No node crashes. The
+sets are each single replica, followed by sets of growing size. This distinguishes a system that waits for any k
+replicas from one that waits for specific replicas, in a number of steps that is linear in the number of nodes.
+
+Each stall is too short for a timeout to expire. It begins while the disks are idle, because a replica that is
+stuck in an earlier flush may not confirm any later write. `checkers.durability.waits` analyzes the run.
 """
 
 from collections.abc import Iterator
@@ -18,10 +20,10 @@ from harness.scenario.scenario import NOTHING, Asked, Condition, FaultStep, Scen
 PROBE = "probe"
 
 TIMEOUT_S = 10.0
-"""Clients wait this long, so that a write outlasts its stall even where the heal takes seconds."""
+"""The client timeout. It is long so that a write outlasts its stall even if healing takes seconds."""
 
 LEAST_TIMEOUT_S = 2.0
-"""If all timeouts are shorter than this, they are lengthened. TCP can take 0.6 s to get over even a short cut."""
+"""If all timeouts are shorter than this, they are lengthened. TCP can need 0.6 s to recover from a partition."""
 
 _RATE = 60.0
 _ROUNDS = 3
@@ -31,7 +33,7 @@ _RESEND_S = 0.2
 
 
 def prepare(cluster: Scenario) -> Scenario:
-    """Return the cluster with the checker that measures, a light load, and timeouts that outlast a stall."""
+    """Return the cluster with the `waits` checker, a light load, and timeouts that are longer than a stall."""
     cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
     settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
     return replace(
@@ -43,14 +45,14 @@ def prepare(cluster: Scenario) -> Scenario:
 
 
 def notes(cluster: Scenario) -> Iterator[str]:
-    """Say which settings `prepare` changes."""
+    """Yield a note that lists the settings changed by `prepare`, if there are any."""
     settings = prepare(cluster).settings.items()
     if changed := [f"{name} = {value}" for name, value in settings if cluster.settings.get(name) != value]:
         yield f"The probe ran with {', '.join(changed)}, so that these timeouts outlast a stall."
 
 
 def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:
-    """Yield the stalls, and then the cuts. Their times count from the first."""
+    """Yield the stalls, and then the partitions. Their times are relative to the first stall."""
     for_s = min(max(shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
     stall = FaultStep(
         fault="flush-stall",

@@ -1,4 +1,4 @@
-"""What a failure consists of, and the steps and preconditions that several failures share."""
+"""Defines the type `FaultScenario`, and the steps and preconditions that several fault scenarios share."""
 
 import enum
 from collections.abc import Callable, Iterator
@@ -11,51 +11,49 @@ from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 BEAT_S = 0.05
-"""The time between steps that only need an order."""
+"""The time between steps that only need to happen in order."""
 
 BRIEF_S = 0.3
-"""How long a node is down if it restarts at once. That is shorter than any lease."""
+"""How long a node is down if it restarts immediately. This is shorter than any lease."""
 
 LAG_S = 0.5
-"""How long a replica misses writes, or the primary goes on after a disk error."""
+"""How long a replica misses writes, or the primary keeps running after a disk error."""
 
 SOME_WRITES = 5
-"""So many acknowledgements show that a server goes on under a fault."""
+"""The number of writes that is enough to show that a server keeps working during a fault."""
 
 STRUCK = (Precondition(PreconditionKind.STRUCK),)
-"""The precondition that a fault has struck all its targets."""
+"""The precondition that a fault took effect on all of its targets."""
 
 
 class Group(enum.StrEnum):
-    """The headings under which reports list the failures, in order."""
+    """The headings under which reports list the fault scenarios, in order."""
 
     NONE = "without a failure"
     CRASHES = "crashes"
     NETWORK = "network"
     DISKS = "disks"
-    PLANNED_WORK = "planned work"
+    PLANNED_WORK = "maintenance"
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """What the steps of a failure depend on.
-
-    Clients work undisturbed for `calm_s` before the first fault. `longest_timeout_s` is the system's longest
-    timeout. A node may need `start_s` to start.
-    """
+    """The properties of a system that determine the steps of a fault scenario and their timing."""
 
     contract: Contract
     calm_s: float
+    """How long the clients work before the first fault."""
     longest_timeout_s: float
     start_s: float
+    """How long a node may take to start."""
     real: bool
-    """The system is a real database, which may have timeouts that nobody has declared."""
+    """Whether the system is a real database, which may have timeouts that its adapter does not declare."""
     shortest_timeout_s: float = 0.0
     operated: bool = False
-    """Acked's operator does the planned work, because the system has no manager of its own."""
+    """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
 
     @property
     def beyond_s(self) -> float:
-        """A time after which all timeouts have fired."""
+        """A duration after which all of the system's timeouts have expired."""
         return 1.2 * self.longest_timeout_s + self.calm_s
 
     @property
@@ -70,28 +68,30 @@ class Pace(Struct, frozen=True, kw_only=True):
 
 
 class FaultScenario(Struct, frozen=True, kw_only=True):
-    """`what` happens, and it `asks` a question. The times of the `steps` count from the first fault.
-
-    The cluster needs so many data `nodes`. A failure with a `failover` ends only when another node leads.
-    """
+    """A sequence of faults that forms one column of the matrix."""
 
     what: str
+    """A description of what happens."""
     asks: str
+    """The question about the system that the scenario answers."""
     steps: Callable[[Pace], Iterator[FaultStep]]
+    """Yields the steps. Their times are relative to the first fault."""
     group: Group = Group.CRASHES
     nodes: int = 1
+    """The minimum number of nodes that store data."""
     failover: bool = False
+    """Whether another node must become primary."""
     may_wait: bool = False
-    """In place of the failover, the system may wait for its old primary."""
+    """Whether the system may wait for its old primary instead of failing over."""
     switchover: bool = False
-    """The system needs a way to switch over."""
+    """Whether the system must support a switchover."""
     operation_timeout_s: float = 0.0
-    """Clients wait at least this long for an answer."""
+    """The minimum time for which clients wait for a reply."""
     most_clients: int | None = None
     small_files: bool = False
-    """The system runs with its `crash_settings` and `key_bytes`, so that it soon needs more room."""
+    """Whether to use the system's `crash_settings` and `key_bytes`, so that it soon needs more disk space."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
-    """Returns why a contract rules out the preconditions of the steps, if it does. The failure then does not apply."""
+    """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 
 
 def without_successor(contract: Contract) -> str:
@@ -100,21 +100,21 @@ def without_successor(contract: Contract) -> str:
     if (
         contract.copies.required_nodes or contract.copies.count > len(others)
     ) and not contract.copies.degrades:
-        return "a successor can't acknowledge without the old primary"
+        return "a successor cannot acknowledge without the old primary"
     if contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others):
         return "too few nodes remain to elect a successor"
     return ""
 
 
 def tried(since: str | None, seconds: float, of: str | None = None) -> Precondition:
-    """Return the precondition that clients wrote `since` a step, for `seconds` if the server blocks."""
+    """Return the precondition that clients tried to write `since` a step, for `seconds` if the server blocks."""
     return Precondition(
         PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
     )
 
 
 def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
-    """Return the step that keeps some clients with the primary, and names it `old`."""
+    """Return a step named `old` that keeps some clients connected to the current primary."""
     return FaultStep(
         fault="pin-clients",
         target="primary",
@@ -128,9 +128,9 @@ def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
 def lose_primary(
     pace: Pace, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
 ) -> Iterator[FaultStep]:
-    """Yield the loss of the primary. Its machine returns blank, once a successor acknowledges writes.
+    """Yield the steps that destroy the primary. It returns with an empty disk once a new primary accepts writes.
 
-    Other faults should heal at `after_loss_s`. The operator comes after that.
+    Other faults should be healed at `after_loss_s(at_s)`. If failover is manual, a promotion follows that time.
     """
     yield FaultStep(
         fault="power-cut",
@@ -160,5 +160,5 @@ def lose_primary(
 
 
 def after_loss_s(at_s: float) -> float:
-    """Return when a primary whose loss begins at `at_s` is gone."""
+    """Return the time at which the primary is fully destroyed, if its destruction begins at `at_s`."""
     return at_s + 2 * BEAT_S

@@ -1,4 +1,4 @@
-"""Fits a system's timeouts to the length of a run, so that a failure can outlast them."""
+"""Adjusts a system's timeouts, so that a fault scenario can outlast them within a run of reasonable length."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -9,15 +9,15 @@ from harness.scenario.scenario import Scenario
 from harness.text import plural
 
 LONGEST_S = 60.0
-"""A longer timeout is shortened."""
+"""A timeout that is longer than this is shortened."""
 
 NEVER_S = 86_400.0
-"""A longer timeout counts as never."""
+"""A timeout that is longer than this is treated as infinite."""
 
 SHORT_S = 20.0
-"""A timeout is shortened to this, or to three times the longest timeout that stays, which may have to fit into it.
+"""The minimum value of a shortened timeout. Some servers silently lengthen a lease that is shorter than this.
 
-Some servers silently raise a lease that is shorter than this.
+A shortened timeout is also at least three times the longest unchanged timeout, which may have to fit within it.
 """
 
 
@@ -27,7 +27,7 @@ def shorten(cluster: Scenario) -> Scenario:
 
 
 def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
-    """Return new seconds for all timeouts, if even the longest is below `least_s`. The user's timeouts stay."""
+    """Return longer values for all timeouts if even the longest is below `least_s` and the user has set none."""
     timeouts = [each for each in _timeouts(cluster) if each.unit_s and each.seconds <= NEVER_S]
     chosen = cluster.config or any(each.name.partition(".")[0] in cluster.settings for each in timeouts)
     if chosen or not 0 < (now_s := longest_s(cluster)) < least_s:
@@ -36,7 +36,7 @@ def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, fl
 
 
 def change(cluster: Scenario, timeouts: Sequence[tuple[Timeout, float]]) -> Scenario:
-    """Return the scenario with new seconds for these timeouts. Raises ScenarioError if the system refuses that."""
+    """Return the scenario with these timeouts set, in seconds. Raises ScenarioError if the system rejects them."""
     changes = [
         overrides.of_option(
             f"the changed {timeout.name}", f"settings.{timeout.name}", round(to_s / timeout.unit_s)
@@ -48,23 +48,23 @@ def change(cluster: Scenario, timeouts: Sequence[tuple[Timeout, float]]) -> Scen
 
 
 def longest_s(cluster: Scenario) -> float:
-    """Return the longest timeout that does not count as never."""
+    """Return the longest timeout that is not treated as infinite."""
     return max((timeout.seconds for timeout in _timeouts(cluster) if timeout.seconds <= NEVER_S), default=0.0)
 
 
 def describe(cluster: Scenario) -> Iterator[str]:
-    """Yield a sentence for each timeout that the failures do not wait for as it is."""
+    """Yield a note for each timeout that is shortened, cannot be shortened, or is treated as infinite."""
     timeouts = _timeouts(cluster)
     shortened = dict(_to_shorten(timeouts))
     for timeout in timeouts:
         named = f"{timeout.name} is {timeout.seconds:g} s."
         if timeout in shortened:
-            yield f"{named} The failures ran with {shortened[timeout]:g} s, so that they outlast it."
+            yield f"{named} The fault scenarios ran with {shortened[timeout]:g} s, so that they outlast it."
         elif LONGEST_S < timeout.seconds <= NEVER_S and timeout in _timeouts(shorten(cluster)):
-            yield f"{named} Acked can't shorten it, so the failures waited for it."
+            yield f"{named} Acked cannot shorten it, so the fault scenarios waited for it."
         elif timeout.seconds > NEVER_S:
             days = plural(round(timeout.seconds / NEVER_S), "day")
-            yield f"{timeout.name} is {days}, which counts as never. No failure waited for it."
+            yield f"{timeout.name} is {days}, which is treated as infinite. No fault scenario waited for it."
 
 
 def _timeouts(cluster: Scenario) -> Sequence[Timeout]:
@@ -72,7 +72,7 @@ def _timeouts(cluster: Scenario) -> Sequence[Timeout]:
 
 
 def _to_shorten(timeouts: Sequence[Timeout]) -> list[tuple[Timeout, float]]:
-    """Return the long timeouts with their new seconds. They keep their order, which may decide who acts first."""
+    """Return the long timeouts with their new values. Their order is preserved, because it may affect behavior."""
     staying_s = max((each.seconds for each in timeouts if each.seconds <= LONGEST_S), default=0.0)
     long = [each for each in timeouts if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]
     ranks = sorted({each.seconds for each in long})

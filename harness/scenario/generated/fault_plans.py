@@ -1,18 +1,19 @@
-"""Draws the faults of one scenario: their kinds, times, durations and targets.
+"""Generates the fault plan of one scenario for fuzzing: the faults, with their times, durations and targets.
 
 Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
-testing: Groce and others, 2012). The plan makes faults collide with each other and with the system's timeouts:
+testing: Groce and others, 2012). Plans are biased toward faults that coincide with each other and with timeouts:
 
-- Half of the crashes hit a step on the way to an acknowledgement.
-- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade timeout that
-  this fault or the previous one started.
-- A fault may closely follow another fault, overlap it, end with it, or hit the same nodes.
-- If the clients pause, the plan may begin with a *lease race*. One replica loses contact with the primary only.
-  Its log is complete, so it keeps starting elections. It wins during the primary's lease if a restart makes a
-  voter forget that lease.
-- A real server gets few runs. So its plan may begin with the likeliest loss: an isolated primary, then a failover.
-- A plan may instead consist of `chains`, whose steps wait for events.
-- One more fault may overlap a fault of another kind. Pairs that the search has not yet seen come first.
+- Half of the crashes happen at a specific step in the processing of a write.
+- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade timeout.
+- A fault may closely follow another fault, overlap it, end with it, or target the same nodes.
+- If the clients pause, the plan may begin with a *lease race*. One replica is partitioned from the primary only.
+  Its log is complete, so it keeps starting elections. If a restart makes a voter forget the primary's lease, the
+  replica wins while that lease is still valid.
+- A real server can be run only a few times, so its plan may begin with the most likely cause of a loss: an
+isolated
+  primary, followed by a failover.
+- A plan may instead consist of chains (`fault_steps.Chains`), whose steps wait for events.
+- One extra fault may overlap a fault of another kind. Pairs that the fuzzer has not yet covered are preferred.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -28,31 +29,31 @@ from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, S
 from harness.scenario.scenario import FaultStep
 
 LEASE_RACE = 0.5
-"""The share of plans that begin with a lease race, if the clients pause for long enough."""
+"""The fraction of plans that begin with a lease race, if the clients pause for long enough."""
 
 TOGETHER = 0.3
-"""The share of overlapping faults that end together with the earlier fault."""
+"""The fraction of overlapping faults that end together with the earlier fault."""
 
 OVERLAPPED = 0.7
-"""The share of plans that get an overlap, if they may use several kinds of fault."""
+"""The fraction of plans that get an extra overlapping fault, if they may use several kinds of fault."""
 
 GAP_S = 2.5
-"""A fault that does not aim at the previous one follows it within about this time."""
+"""The approximate maximum time between two faults whose timing is unrelated."""
 
 ISOLATION = 0.4
-"""The share of careful plans that begin with an isolated primary, if their kinds of fault can isolate it."""
+"""The fraction of plans that begin with an isolated primary, if possible and `Timing.careful` is set."""
 
 CHAINED = 0.4
-"""The share of the other plans that consist of chains, if their kinds of fault can take a node away."""
+"""The fraction of the other plans that consist of chains, if a fault can make a node unavailable."""
 
 
 def overlap(kind: str, other: str, same_node: bool) -> str:
-    """Return the feature of two kinds of fault that were active at the same time."""
+    """Return the coverage feature for two kinds of fault that were active at the same time."""
     return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
 
 
 class Planner:
-    """Draws and mutates whole plans."""
+    """Generates and mutates fault plans."""
 
     def __init__(self, steps: StepDraws) -> None:
         self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
@@ -60,7 +61,7 @@ class Planner:
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
     def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
-        """Draw a plan. A `long` one goes on until it fills the run. `seen` says whether a feature is known."""
+        """Generate a plan. A `long` plan fills the whole run. `seen` returns whether a feature is covered."""
         draws, end_s = self._draws, self._steps.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
@@ -92,7 +93,7 @@ class Planner:
         return ordered(_stretched(steps, self._steps.scale))
 
     def step(self, at_s: float) -> FaultStep:
-        """Draw one step that begins at `at_s`."""
+        """Generate one step that begins at `at_s`."""
         step = self._steps.step_of(
             self._draws.choice(self._steps.kinds), round(at_s, 3), self._steps.duration_s()
         )
@@ -102,7 +103,7 @@ class Planner:
         return step
 
     def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
-        """Draw one more step for a plan, either at a random time or soon after an existing step."""
+        """Generate one more step for a plan, either at a random time or soon after an existing step."""
         draws = self._draws
         if not steps or draws.chance(0.4):
             return self._aimed_again(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
@@ -134,7 +135,7 @@ class Planner:
         return steps
 
     def _isolation(self, at_s: float) -> Iterator[FaultStep]:
-        """Yield a fault that keeps the primary from its replicas for longer than a timeout, and a failover."""
+        """Yield a fault that isolates the primary for longer than a timeout, followed by any manual failover."""
         fault, options = next(iter(self._steps.isolating.items()))
         for_s = self._draws.choice(self._steps.timeouts_s) * (1.5 + self._draws.unit())
         yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
@@ -142,7 +143,7 @@ class Planner:
             yield from self._steps.failover(cut)
 
     def _add_overlap(self, steps: list[FaultStep], seen: Callable[[str], bool]) -> None:
-        """Add a step that begins during one of another kind, on the same node or on another."""
+        """Add a step that begins during a fault of another kind, on either the same node or a different one."""
         choices = [
             (during, kind, same)
             for during, kind, same in product(filter(_has_targets, steps), self._steps.kinds, (True, False))
@@ -190,7 +191,7 @@ class Planner:
             yield FaultStep(fault=draws.choice(crashes), target="$f0", at_s=at_s, for_s=draws.choice(SOON_S))
 
     def _gap_s(self, before: FaultStep) -> float:
-        """Draw the time from the start of one fault to the start of the next."""
+        """Choose a random time from the start of one fault to the start of the next."""
         draws = self._draws
         lasted_s = before.for_s or 0.5
         match draws.below(6):
@@ -215,7 +216,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _aimed_again(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
-        """Sometimes aim a step at the targets of an earlier step. Otherwise bind a name to its targets."""
+        """Sometimes give a step the targets of an earlier step. Otherwise name the step, so that others can."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
@@ -226,7 +227,7 @@ class Planner:
 
 
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
-    """Sort steps by time and drop unused bindings. A step whose binding is missing aims at the primary."""
+    """Sort steps by time and drop unused names. A step that refers to a missing name targets the primary."""
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):

@@ -1,9 +1,8 @@
-"""Draws single fault steps that suit a system's timeouts and its machines. Plans and chains are made of them.
+"""Generates individual fault steps for fuzzing, and chains of steps that wait for events.
 
-Draws *chains*: faults that wait for events, and so reach states that faults at random times seldom do.
-
-The primary changes several times, a node is struck while it catches up, or the last holders of a write are struck
-one after the other.
+The steps suit the system's timeouts and the backend's capabilities. A *chain* reaches states that randomly timed
+faults seldom reach: the primary changes several times, a node fails while it catches up, or the only nodes that
+have a write fail one after another.
 """
 
 import functools
@@ -29,11 +28,11 @@ NEAR_S = 0.06
 """The maximum jitter around the time at which a fault should begin or end."""
 
 FAILOVER_S = 1.0
-"""How long the old primary stays down when a careful operator fails over."""
+"""How long the old primary stays down during a careful manual failover (see `Timing.careful`)."""
 
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
-    """Return the kinds of fault that a search uses by default, on machines that are `lacking` these capabilities."""
+    """Return the faults that fuzzing uses by default, on a backend that is `lacking` these capabilities."""
     return tuple(kind for kind in possible(lacking) if ours(kind) and in_fuzzing()[kind].covered)
 
 
@@ -59,26 +58,26 @@ def effects(*kinds: str) -> frozenset[Effect]:
 
 
 class Timing(Struct, frozen=True, kw_only=True):
-    """A system's timeouts, the factor by which they stretch a plan, and whether an operator fails over.
-
-    A `careful` operator promotes only the most advanced replica, after a crash of the primary.
-    """
+    """The properties of a system that determine how its fault plans are generated."""
 
     timeouts_s: tuple[float, ...]
     scale: float = 1.0
+    """The factor by which all times in a plan are multiplied, to suit a system with long timeouts."""
     manual: bool = False
+    """Whether failover is manual, so that the plan must include promotions."""
     careful: bool = False
+    """Whether a manual failover first crashes the primary and always promotes the most advanced replica."""
     final_cut: bool = False
-    """The system and the machines allow a final power cut."""
+    """Whether the system and the backend support a final power cut."""
     lacking: tuple[str, ...] = ()
-    """The capabilities that some fault needs, and that the system or the machines lack."""
+    """The capabilities that some fault needs, but that the system or the backend lacks."""
 
 
 class StepDraws:
-    """Draws fault steps of the given `kinds` for a scenario. No step begins in the last `last_s`.
+    """Generates fault steps of the given `kinds` for a scenario. No step begins in the last `last_s` of the run.
 
-    All times are unstretched: `scale` stretches the finished plan. A step loses its options if they need an
-    capability that is `lacking`. The kinds in `removing` can take a node away from the others.
+    All times are unscaled, because `scale` is applied to the finished plan. If a step's options need a capability
+    that is `lacking`, the options are dropped. `removing` lists the faults that can make a node unavailable.
     """
 
     def __init__(
@@ -97,8 +96,8 @@ class StepDraws:
         self.quiet_s = scenario.quiet_s / self.scale
 
     def step_of(self, kind: str, at_s: float, for_s: float) -> FaultStep:
-        """Let the fault draw its target and options. The fault may also override the duration `for_s`."""
-        with plugins.blame(f"the fault {kind} can't be generated"):
+        """Return a step whose target and options are chosen by the fault. The fault may also override `for_s`."""
+        with plugins.blame(f"the fault {kind} cannot be generated"):
             injection = in_fuzzing()[kind].injection(self.draws, self.nodes)
             step = FaultStep(
                 fault=kind,
@@ -119,7 +118,7 @@ class StepDraws:
         yield careful_promotion(at_s)
 
     def duration_s(self) -> float:
-        """Draw how long a fault lasts."""
+        """Choose a random duration for a fault."""
         if self.draws.chance(0.7):
             return self.draws.choice((0.05, 0.3, 0.8, 1.5, 3.0))
         return round(self.near_timeout_s(), 3)
@@ -141,17 +140,17 @@ def ends_at_s(step: FaultStep) -> float:
 
 
 BRIEF_S = (0.005, 0.1, 0.5)
-"""The times within a chain, apart from its waits."""
+"""The possible durations and gaps within a chain, excluding its waits."""
 
 
 class Chains:
-    """Draws chains from single steps. Some kind of fault must be able to take a node away."""
+    """Generates chains of steps. At least one of the faults must be able to make a node unavailable."""
 
     def __init__(self, steps: StepDraws) -> None:
         self._steps, self._numbers = steps, itertools.count()
 
     def draw(self, at_s: float) -> list[FaultStep]:
-        """Draw one or two chains. The second begins when the first has ended."""
+        """Generate one or two chains. The second begins when the first has ended."""
         draws, steps = self._steps.draws, list[FaultStep]()
         for _ in range(1 + draws.below(2)):
             chain = draws.choice((self._successions, self._successions, self._catch_up, self._last_holders))
@@ -160,9 +159,9 @@ class Chains:
         return [step for step in steps if step.at_s < self._steps.end_s]
 
     def _successions(self, at_s: float, name: str) -> Iterator[FaultStep]:
-        """Yield two or three removals of the primary, each until it has a successor.
+        """Yield two or three faults on the primary, each of which lasts until there is a new primary.
 
-        Each former primary returns and may lead again: before it has caught up, or afterwards.
+        Each former primary returns and may become primary again, either before or after it has caught up.
         """
         draws = self._steps.draws
         for number in range(2 + draws.below(2)):
@@ -178,7 +177,7 @@ class Chains:
             at_s = max(map(ends_at_s, links)) + draws.choice(BRIEF_S)
 
     def _handover(self, removal: FaultStep, successor: str | None) -> list[FaultStep]:
-        """Return a removal of the primary with a promotion. Only a careless operator heeds `successor`."""
+        """Return a fault on the primary, followed by a promotion. A careful failover ignores `successor`."""
         if self._steps.careful and Effect.KILLED in effects(removal.fault):
             return [replace(removal, for_s=FAILOVER_S), careful_promotion(removal.at_s)]
         if self._steps.careful:
@@ -187,9 +186,9 @@ class Chains:
         return [removal, replace(promotion, target=successor or promotion.target)]
 
     def _catch_up(self, at_s: float, name: str) -> Iterator[FaultStep]:
-        """Yield the absence of a node, and faults of that node or of the primary while it catches up.
+        """Yield a fault that makes a node fall behind, and faults on that node or the primary while it catches up.
 
-        After a long absence the node needs a snapshot. A crash at a step counts from the node's return.
+        After a long absence the node needs a snapshot. A crash point is counted from the node's return.
         """
         draws = self._steps.draws
         away_s = draws.choice((0.5, 1.5, 3.0))
@@ -202,9 +201,9 @@ class Chains:
             at_s += draws.choice(BRIEF_S)
 
     def _last_holders(self, at_s: float, name: str) -> Iterator[FaultStep]:
-        """Yield the absence of replicas, and then of the nodes that hold the writes which those replicas missed.
+        """Yield a fault that makes replicas miss writes, and then faults on the nodes that have those writes.
 
-        The absent replicas return first.
+        The replicas that missed the writes return first.
         """
         draws = self._steps.draws
         lag_s = draws.choice((0.1, 0.5, self._steps.near_timeout_s()))
@@ -217,7 +216,7 @@ class Chains:
             yield from self._handover(step, None) if self._steps.manual and "primary" in target else (step,)
 
     def _removal(self, target: str, at_s: float, for_s: float) -> FaultStep:
-        """Draw a fault that takes its target away from the other nodes."""
+        """Generate a fault that makes its target unavailable to the other nodes."""
         kind = self._steps.draws.choice(self._steps.removing)
         step = self._steps.step_of(kind, at_s, for_s)
         return replace(
@@ -225,6 +224,6 @@ class Chains:
         )
 
     def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
-        """Return a step with changed fields. Its waits outlast the system's timeouts."""
+        """Return a step with changed fields. If it has a condition, it waits longer than the system's timeouts."""
         step = replace(step, **changes)
         return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

@@ -1,4 +1,4 @@
-"""Draws the scenario of a seed: a mode, kinds of fault, a set-up that suits them, and a plan (`fault_plans`)."""
+"""Generates a scenario from a seed: a mode, a few kinds of fault, settings that suit them, and a fault plan."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -39,32 +39,32 @@ RATE = 40.0
 NODES = 3
 
 KEEP_CLIENTS = 0.4
-"""The share of scenarios in which clients stay in use after an unknown outcome, if they allow it."""
+"""The fraction of scenarios that keep using a client after an unknown outcome, if the client allows that."""
 
 LONG = 0.05
 LONG_FACTOR = 4
-"""This share of simulated runs is so many times longer, and piles up epochs and snapshots."""
+"""The fraction `LONG` of simulated runs is `LONG_FACTOR` times longer, to accumulate epochs and snapshots."""
 
 REMOVAL = 0.6
-"""The chance that a plan may also isolate a node, and that it may end one. Few other faults cause a failover."""
+"""The probability of adding an isolating fault to a plan, and likewise a crash. Few others cause a failover."""
 
 REAL_FINAL_CUT = 0.3
-"""The share of real runs with a final power cut, if the search may draw power cuts. All simulated runs have it."""
+"""The fraction of real runs that end with a power cut, if power cuts are allowed. All simulated runs do."""
 
 TIMEOUTS_S: tuple[float, ...] = (1.0, 2.0)
-"""The timeouts that a search assumes of a system that declares none."""
+"""The timeouts that the fuzzer assumes if a system declares none."""
 
 PLANNED_S = 1.4
 LONGEST_S = 60.0
-"""Plans suit timeouts up to `PLANNED_S`, and are stretched for longer ones. No run waits beyond `LONGEST_S`."""
+"""Plans suit timeouts up to `PLANNED_S`, and are scaled for longer ones. Any above `LONGEST_S` are ignored."""
 
 
 class FuzzTarget(Struct, frozen=True, kw_only=True):
-    """The constraints on the scenarios of a search.
+    """The constraints on the scenarios that the fuzzer generates.
 
-    The search draws from `modes` and `faults`; () means all. `settings`, `nodes` and `workload` are fixed if
-    given. The clients work for `span_s` at `rate`, and no fault begins in the last `last_s`. `lacking` names the
-    capabilities that the machines lack. `kept` has the fields of a scenario that the user set.
+    The fuzzer chooses from `modes` and `faults`, where an empty tuple means all. `settings`, `nodes` and
+    `workload` are fixed if given. The clients work for `span_s` at `rate`, and no fault begins in the last
+    `last_s`.
     """
 
     system: str = DEFAULT_SYSTEM
@@ -78,7 +78,9 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     rate: float = RATE
     backend: str = SIMULATOR
     lacking: tuple[str, ...] = ()
+    """The capabilities that the backend lacks."""
     kept: Mapping[str, Any] = {}
+    """The scenario fields that the user set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
         """Return the scenario with the `kept` fields. Kept settings are added to the scenario's own."""
@@ -126,7 +128,7 @@ def scenario(
     )
     faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(seen, long=long)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
-        # Waits prolong a run, and calm seconds cost a simulation as much as others. So end soon after the faults.
+        # End soon after the last fault, because waits prolong a run and fault-free time is as costly to simulate.
         last_s = fuzz_target.last_s * timing.scale
         end_s = round(max(faults[-1].at_s + last_s, max(map(ends_at_s, faults)) + last_s / 4), 3)
         generated = fuzz_target.applied_to(replace(generated, time_limit_s=min(span_s, end_s)))
@@ -141,7 +143,7 @@ def mutated(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
-    """Draw the kinds of fault of one plan. Only a loss of power tests a copy in memory."""
+    """Choose the kinds of fault for one plan. A mode that keeps copies in memory needs power cuts, not kills."""
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
     groups = (
         [each for each in kinds if in_fuzzing()[each].isolating],
@@ -173,7 +175,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 
 
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
-    """Ask the system for its timeouts and its failover. A search space has timeouts that suit the plans."""
+    """Return the system's timeouts and type of failover. A system that implements `draw_setup` is not scaled."""
     try:
         system = assembly.system(scenario)
         manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(
@@ -185,7 +187,8 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
     methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
     lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
-    # A careless promotion excuses the loss of all that the node lacked. Without reports, that can hide a bug.
+    # Promoting an arbitrary node permits the loss of every write it lacks. Without node events, that can hide
+    # a bug.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,
@@ -200,7 +203,7 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
 def _planner(
     draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, few: Sequence[str] = ()
 ) -> Planner:
-    """Return a planner for the possible ones of the `few` kinds of fault, or else for all of the fuzz target."""
+    """Return a planner for the supported faults among `few`, or else for all faults of the fuzz target."""
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
     kinds = [
         kind

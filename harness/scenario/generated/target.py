@@ -1,4 +1,4 @@
-"""Turns the system, modes, faults, settings and planted bug that a user names into the fuzz target of a search."""
+"""Builds a fuzz target from the user's options: the system, modes, faults, settings and planted bug."""
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,11 +22,11 @@ from harness.scenario.yaml_document import ScenarioError
 from harness.text import suggest
 
 MOST_NAMES = 20
-"""An error message lists up to this many valid names. Of a longer list it shows the `NEAREST`."""
+"""An error message lists up to this many valid names. If there are more, it lists the `NEAREST` best matches."""
 NEAREST = 6
 
 REAL_PATIENCE = {"ready_s": 180.0, "recovery_s": 60.0}
-"""Real servers get this time to start and to recover, because several runs share the host."""
+"""The startup and recovery limits for real servers. They are generous because several runs share the host."""
 
 _GENERATED = ("name", "system", "mode", "nodes", "backend", "seed", "faults", "generated")
 
@@ -45,7 +45,7 @@ def fuzz_target(
     """Return the fuzz target for the user's options; raises UsageError for an unknown name.
 
     The hints of a planted bug supply the defaults, unless `no_hints` is set. The `changes` are those of `--set`.
-    Unless the user names modes, the fuzz target has those that the system accepts.
+    If the user names no modes, all modes that the system supports are used.
     """
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
@@ -84,7 +84,7 @@ def _choose_backend(system: str, named: str | None) -> str:
 
 
 def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
-    """Return a valid scenario of each `wanted` mode, or else of each mode that has one. Raises ScenarioError."""
+    """Return a valid scenario for each `wanted` mode, or for every supported mode. Raises ScenarioError."""
     accepted, refusals = [], []
     for mode in wanted or Mode:
         try:
@@ -103,7 +103,9 @@ def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]
     for change in changes:
         first, *rest = change.path
         if first in _GENERATED:
-            raise UsageError(f"{change.label}: a search chooses that itself, or has an option for it")
+            raise UsageError(
+                f"{change.label}: the fuzzer sets this field; remove it, or use the field's own option"
+            )
         if first != "workload":
             names.add(first)
             continue

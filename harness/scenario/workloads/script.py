@@ -1,4 +1,4 @@
-"""A workload that lists each operation with its client and its time. Shrunk scenarios use it."""
+"""The workload `script`, which replays a list of operations at fixed times. Shrunk scenarios use it."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Literal
@@ -107,7 +107,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         yield from self._base.final_reads(keys, node)
 
     def _refuse_ambiguous(self) -> None:
-        """Refuse writes whose survival the final reads could not prove."""
+        """Reject a script if the final reads could not determine whether each of its writes survived."""
         seen: dict[Element, int] = {}
         kinds: dict[str, tuple[str, int]] = {}
         for place, call in enumerate(self._calls):

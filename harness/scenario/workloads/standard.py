@@ -1,10 +1,10 @@
-"""The standard workloads. The survival of each write can be decided without a model or a search.
+"""The standard workloads: `append`, `mixed`, `list_append` and `bank`.
 
-Every write stores a value that is unique within the run, so the final reads show whether the write survived.
-`append` is the simplest workload and the easiest to read in a report. `mixed` uses every kind of write. Its
-increments are the exception: they go to separate counters, for which a checker computes bounds.
+Every write stores a value that is unique within the run, so the final reads show directly whether the write
+survived. Increments are the only exception. They go to separate counters, for which a checker computes bounds.
 
-The workloads of transactions. Every transaction that writes appends a unique value, so its loss shows.
+`append` is the simplest workload and the easiest to read in a report. `mixed` uses every kind of write.
+`list_append` and `bank` run transactions, in which each transaction that writes also appends a unique value.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -49,7 +49,7 @@ class WriteState(Struct, frozen=True, kw_only=True):
 
 
 class StandardWorkload(Workload):
-    """Interprets the standard operations for all workloads here and in `transactions`."""
+    """The base class that interprets the standard operations for all workloads in this module."""
 
     def writes(self, operation: Operation | Invocation) -> tuple[Element, ...]:
         """Return the elements that the operation writes if it happens; a refused `cas` writes nothing."""
@@ -64,7 +64,7 @@ class StandardWorkload(Workload):
         return ()
 
     def sees(self, operation: Operation) -> Sequence[Element]:
-        """Return the elements that an `ok` read showed; lists and sets element by element, in their order.
+        """Return the elements that an `ok` read returned. Lists and sets are expanded in order.
 
         If a transaction reads a key several times, the last read counts.
         """
@@ -81,7 +81,7 @@ class StandardWorkload(Workload):
         return [element for key, value in shown for element in _elements(key, value)]
 
     def malformed(self, operation: Operation) -> str | None:
-        """Return what is wrong with the form of an operation, if anything is."""
+        """Return a message if the operation's arguments or result have the wrong form, and otherwise None."""
         f, args = operation.f, operation.args
         if f in ARGUMENTS and not takes(f, args):
             return f"{f} takes {ARGUMENTS[f][0]}, not {args!r:.100}"
@@ -100,16 +100,14 @@ class StandardWorkload(Workload):
 
 
 class StandardOptions(Options, frozen=True):
-    """The options of every standard workload.
-
-    `reads` is the fraction of operations that read. `replica_reads` is the fraction of reads that go to a
-    particular node. `bounded` is the fraction of those reads that the node must refuse if it lags more than
-    `max_lag_ms`.
-    """
+    """The options of every standard workload."""
 
     reads: Annotated[float, Meta(ge=0, lt=1)] = 0.2
+    """The fraction of operations that are reads."""
     replica_reads: Annotated[float, Meta(ge=0, lt=1)] = 0.25
+    """The fraction of reads that go to a randomly chosen node."""
     bounded: Annotated[float, Meta(ge=0, lt=1)] = 0.0
+    """The fraction of replica reads that the node must refuse if it lags by more than `max_lag_ms`."""
     max_lag_ms: Annotated[int, Meta(ge=0)] = 200
     length: Annotated[int, Meta(ge=1)] = 100
     key_bytes: Annotated[int, Meta(ge=0)] = 0
@@ -216,7 +214,7 @@ class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
 
 
 def padded(key: str, key_bytes: int) -> str:
-    """Pad a key to `key_bytes`. Long log entries tear in a power cut, and fill log files quickly."""
+    """Pad a key to `key_bytes`. Long log entries fill log files quickly, and can be torn by a power cut."""
     return key.ljust(key_bytes, ".")
 
 
@@ -343,7 +341,7 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
             yield Invocation(f="peek", args=((*accounts, *ids),), node=node)
 
     def knows(self, steps: Sequence[Sequence[Any]]) -> bool:
-        """Return whether a transaction is an audit or a transfer. The checker would misjudge any other."""
+        """Return whether a transaction is an audit or a transfer. The checker cannot handle any other."""
         accounts, ids = self._keys(steps[0][1].removeprefix(COUNTER).partition("-")[0] if steps else 0)
         match steps:
             case [["increment", one, paid], ["increment", other, received], ["append", key, _]]:

@@ -43,7 +43,7 @@ def test_a_test_case_passes_only_if_all_its_runs_were_made() -> None:
     result = TWICE.conclude(batch(PASSED))
     assert (result.verdict, result.test_cases[0].headline) == (
         Verdict.INCONCLUSIVE,
-        "only 1 of 2 runs were made",
+        "only 1 of 2 runs finished",
     )
 
 

@@ -79,7 +79,7 @@ def test_a_run_converted_to_a_script_keeps_its_quiet_periods():
     assert {int(call["at"]) for call in written.workload_options["calls"]} == {0, 2}
 
 
-def test_a_run_converted_to_a_script_names_the_nodes_that_its_faults_struck():
+def test_a_run_converted_to_a_script_names_the_nodes_that_its_faults_targeted():
     first = FaultStep(fault="pause", target="replica", at_s=0.5, for_s=0.2, bind="f0")
     again = FaultStep(fault="kill", target="$f0", at_s=0.9, for_s=0.3)
     nobody = FaultStep(fault="partition", at_s=1.0, for_s=0.1, options={"shape": "clients-cut-off"})

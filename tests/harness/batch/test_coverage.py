@@ -44,7 +44,7 @@ def test_only_an_active_fault_changes_the_features():
     assert features(explanation("n1", "n2"), (over,)) == features(explanation("n1", "n2"), ())
 
 
-def test_routine_reports_yield_no_features():
+def test_routine_node_events_yield_no_features():
     stored = explanation("n1", "n2")[:2]
     assert features(stored, ()) == ()
 

@@ -1,4 +1,4 @@
-"""A run gets a retry only if it has no verdict, and both tries are kept."""
+"""A run gets a retry only if it has no verdict, and both attempts are kept."""
 
 from pathlib import Path
 
@@ -29,7 +29,7 @@ def inconclusive_entry(backend: str = "local", **fields: int) -> JournalEntry:
 
 
 @pytest.mark.slow
-def test_only_a_run_without_a_verdict_is_retried_and_both_tries_are_reported(tmp_path: Path) -> None:
+def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(tmp_path: Path) -> None:
     wanted = {
         "passed": ("passing", None),
         "starved-once": ("flaky", Verdict.INCONCLUSIVE),
@@ -105,7 +105,7 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
 
 
 @pytest.mark.parametrize(
-    "injections,course,starved_s,excused",
+    "injections,course,starved_s,reported",
     [
         ((SOUND, REFUSED), RunState(), 30, True),
         ((SOUND, REFUSED), RunState(), 27, True),  # its process was started late
@@ -119,7 +119,7 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
     ],
 )
 def test_cpu_starvation_explains_only_errors_at_the_same_time(
-    tmp_path: Path, injections: tuple[Injection, ...], course: RunState, starved_s: int, excused: bool
+    tmp_path: Path, injections: tuple[Injection, ...], course: RunState, starved_s: int, reported: bool
 ) -> None:
     starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
@@ -131,7 +131,7 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     summary = replace(summarise(result, directory=None), backend="local")
     first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
-    assert ("0.50 s late" in (first.starved or "")) is excused
+    assert ("0.50 s late" in (first.starved or "")) is reported
 
 
 @pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])

@@ -54,7 +54,7 @@ def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> 
 
 def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_retry(tmp_path: Path) -> None:
     (test_case,) = work(tmp_path, planned("hang", limit_s=2)).test_cases
-    assert (test_case.state, test_case.headline) == ("error", "the run had not ended after 2 s")
+    assert (test_case.state, test_case.headline) == ("error", "the run did not finish within 2 s")
     assert test_case.example.first_try is None
     grandchild = int((tmp_path / "test_cases" / "hang" / "grandchild").read_text())
     wait_until(lambda: not alive(grandchild), "the grandchild is gone", 10)
@@ -62,11 +62,11 @@ def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_retry(tmp_pa
 
 def test_a_result_that_the_exit_status_contradicts_is_an_error(tmp_path: Path) -> None:
     liar, garbage = errors(tmp_path, "liar", "garbage")
-    assert liar == "exit status 3 does not fit its result, passed"
+    assert liar == "exit status 3 does not match the recorded verdict, passed"
     assert garbage.startswith("exit status 0, unreadable results (")
 
 
-def test_a_violation_stands_although_its_process_crashes_afterwards(tmp_path: Path) -> None:
+def test_a_violation_is_kept_although_its_process_crashes_afterwards(tmp_path: Path) -> None:
     assert work(tmp_path, "failed-then-crash").verdict is Verdict.FAILED
 
 

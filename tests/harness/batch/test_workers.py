@@ -63,7 +63,7 @@ async def make(maker: Attempts, place: Path, scenario: Scenario = SHORT, **more:
     return await maker.make(planned, place / "run", math.inf)
 
 
-def test_a_worker_is_used_again_and_replaced_when_it_dies(started: Started, tmp_path: Path) -> None:
+def test_a_worker_is_used_again_and_replaced_when_it_crashes(started: Started, tmp_path: Path) -> None:
     async def main() -> list[JournalEntry]:
         async with open_attempts() as maker:
             entries = [await make(maker, tmp_path), await make(maker, tmp_path)]
@@ -91,7 +91,7 @@ def test_a_run_that_kills_every_worker_is_an_error_and_keeps_its_scenario(
 
     summary = asyncio.run(main()).summary
     assert (summary.verdict, len(started)) == (Verdict.ERROR, LIVES)
-    assert summary.error.startswith("3 workers died one after the other in this run: no memory")
+    assert summary.error.startswith("3 workers in a row crashed during this run: no memory")
     assert scenario_file.load(tmp_path / "run.yaml") == SHORT
 
 
@@ -103,7 +103,7 @@ def test_an_endless_run_is_killed_at_its_time_limit(started: Started, tmp_path: 
             return entry
 
     entry = asyncio.run(main())
-    assert (entry.hung, entry.summary.error) == (True, "the run had not ended after 1 s")
+    assert (entry.hung, entry.summary.error) == (True, "the run did not finish within 1 s")
 
 
 def test_an_interrupt_stops_the_worker_and_removes_its_scratch_directories(

@@ -90,7 +90,7 @@ def test_a_journal_that_lost_its_violation_never_passes(home: Path, tmp_path: Pa
     (copy / "journal.jsonl").write_text("")
     shutil.rmtree(copy / "test_cases")
     _, result = acked(home, f"run calm.yaml lossy.yaml --resume {copy}")
-    assert result["damaged"] and "had lost 2 runs" in result["gaps"][0]
+    assert result["damaged"] and "was missing 2 runs" in result["gaps"][0]
 
 
 def test_a_journal_entry_with_a_damaged_test_case_name_is_an_error(home: Path, tmp_path: Path) -> None:

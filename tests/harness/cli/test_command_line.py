@@ -67,7 +67,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["run"], "Missing argument 'SCENARIO...'"),
         (["run", "s.yaml", "--bogus"], "No such option"),
         (["run", "s.yaml", "--seed", "x"], "'x' is not a valid integer"),
-        (["run", "gone.yaml"], "acked: gone.yaml: can't be read: No such file or directory\n"),
+        (["run", "gone.yaml"], "acked: gone.yaml: cannot be read: No such file or directory\n"),
         (["run", "s.yaml", "--set", "nodes"], "acked: --set nodes: expected key=value"),
         (["run", "s.yaml", "--set", "nodes=0"], "acked: --set nodes=0: nodes: 0 is not allowed; allowed: a wh"),
         (["run", "s.yaml", "--backend", "sim"], "acked: --backend sim: backend: no backend is"),
@@ -86,8 +86,8 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["list", "faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),
         (["list", "modes", "semi-sync"], "did you mean 'semi_sync'?"),
         (["list", "checkers", "cpies"], "did you mean 'copies'?"),
-        (["verify", "--set", "mode=sync"], "--set mode=sync: the matrix chooses that itself"),
-        (["verify", "--set", "faults.0.at_s=1"], "--set faults.0.at_s=1: the matrix chooses that itself"),
+        (["verify", "--set", "mode=sync"], "--set mode=sync: the matrix sets this field"),
+        (["verify", "--set", "faults.0.at_s=1"], "--set faults.0.at_s=1: the matrix sets this field"),
         (["verify", "--fault", "kill", "--set", "time_limt_s=1"], "did you mean 'time_limit_s'?"),
         (["verify", "--budget", "0s"], "the budget must be more than 0"),
         (["run", "s.yaml", "--times", "2", "--repeat", "2"], "choose one"),
@@ -171,10 +171,10 @@ def test_a_missing_scenario_prints_a_json_object_with_json(acked: Acked) -> None
     assert code == 64
     assert json.loads(out) == {
         "verdict": "error",
-        "error": "gone.yaml: can't be read: No such file or directory",
+        "error": "gone.yaml: cannot be read: No such file or directory",
         "exit_code": 64,
     }
-    assert err == "acked: gone.yaml: can't be read: No such file or directory\n"
+    assert err == "acked: gone.yaml: cannot be read: No such file or directory\n"
 
 
 @pytest.mark.parametrize("args", [["--help"], ["-h"], ["run", "--help"], ["verify", "-h"], ["--version"]])

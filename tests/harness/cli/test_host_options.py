@@ -33,7 +33,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (["run", "x.yaml", "--node", "a", "--node", "b"], "x has 3 nodes, and 2 hosts are named"),
         (["run", "x.yaml", "--node", "a@b@c"], "--node a@b@c: expected user@host:port"),
         (["run", "x.yaml", "--node", "a", "--nodes-file", "n"], "by --nodes-file or by --node, not by both"),
-        (["run", "x.yaml", "--nodes-file", "gone.yaml"], "gone.yaml: can't be read: No such file"),
+        (["run", "x.yaml", "--nodes-file", "gone.yaml"], "gone.yaml: cannot be read: No such file"),
         (["run", "x.yaml", "--accept-new-host-keys"], "no hosts are named: use --nodes-file"),
         (
             ["run", "x.yaml", "--backend", "local", "--node", "a"],

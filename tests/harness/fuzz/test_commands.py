@@ -21,7 +21,7 @@ from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Scenario
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns import planted_bugs
-from tests.support.fakes.fuzz_runs import ERRORED, LOST, UNDECIDED, RuledRuns
+from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns
 from tests.support.waiting import alive, wait_until
 
 pytestmark = pytest.mark.slow
@@ -54,7 +54,7 @@ def answer(
 
 @pytest.mark.parametrize(
     "fields,code,verdict",
-    [({}, 0, "passed"), (LOST, 1, "failed"), (UNDECIDED, 2, "inconclusive"), (ERRORED, 3, "error")],
+    [({}, 0, "passed"), (LOST, 1, "failed"), (INCONCLUSIVE, 2, "inconclusive"), (ERRORED, 3, "error")],
 )
 def test_fuzz_exits_with_the_code_of_its_verdict(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, verdict: str
@@ -80,7 +80,7 @@ def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
     assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
 
 
-def test_a_resumed_search_may_take_more_seeds_but_no_other_fuzz_target(
+def test_resumed_fuzzing_may_take_more_seeds_but_no_other_fuzz_target(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     maker = answer(monkeypatch, {})
@@ -94,7 +94,7 @@ def test_a_resumed_search_may_take_more_seeds_but_no_other_fuzz_target(
     assert [each.name for each in maker.made] == ["seed-1", "seed-2", "seed-3"]
 
 
-def test_without_hints_a_search_for_a_bug_runs_the_scenarios_of_the_correct_store(
+def test_without_hints_fuzzing_for_a_bug_runs_the_scenarios_of_the_correct_store(
     acked: Acked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fuzz(*options: str) -> list[Scenario]:
@@ -133,7 +133,7 @@ def test_without_hints_a_search_for_a_bug_runs_the_scenarios_of_the_correct_stor
         (("fuzz", "--system", "redis", "--backend", "sim"), "redis needs machines that run real programs"),
         (("fuzz", "--system", "redis", "--bug", "any"), "redis has no planted bugs"),
         (("fuzz", "--system", "redis", "--set", "settings.wiat=1"), "did you mean 'wait'?"),
-        (("fuzz", "--set", "seed=3"), "a search chooses that itself"),
+        (("fuzz", "--set", "seed=3"), "the fuzzer sets this field"),
         (("fuzz", "--fault", "promote", "--set", "settings.failover=automatic"), "no fault can be generated"),
     ],
 )
@@ -151,7 +151,7 @@ def test_a_usage_error_exits_with_64(acked: Acked, args: tuple[str, ...], messag
         (("--blind", "copiez"), "did you mean 'copies'?"),
         (("--bug", "none"), "--bug none"),
         (("--backend", "none"), "none"),
-        (("--backend", "ssh"), "does not run on your hosts"),
+        (("--backend", "ssh"), "cannot run on your own hosts"),
         (("--backend", "vagrant", "--jobs", "2"), "one run at a time"),
         (("--backend", "local", "--results", "/dev/shm/runs"), "/dev/shm"),
         (("--system", "redis"), "it has no planted bugs"),
@@ -165,7 +165,7 @@ def test_a_usage_error_of_the_selftest_exits_with_64(
 
 
 @pytest.mark.parametrize("fields,code,found", [({}, 1, 0), (LOST, 1, 1), (ERRORED, 3, 0)])
-def test_selftest_fails_on_a_missed_bug_a_false_accusation_or_an_error(
+def test_selftest_fails_on_a_missed_bug_a_false_positive_or_an_error(
     acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], code: int, found: int
 ) -> None:
     answer(monkeypatch, fields)
@@ -202,7 +202,7 @@ def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Ack
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_stops_a_search_cleanly(tmp_path: Path, number: signal.Signals) -> None:
+def test_a_signal_stops_fuzzing_cleanly(tmp_path: Path, number: signal.Signals) -> None:
     command = [sys.executable, "-m", "harness", "fuzz", "--budget", "10m", "--fault", "kill", "--json"]
     journal = tmp_path / "runs/latest/journal.jsonl"
     with subprocess.Popen(

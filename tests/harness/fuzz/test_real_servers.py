@@ -57,7 +57,7 @@ def test_no_generated_setting_of_the_store_contradicts_one_of_the_user(name: str
         assert each.settings[name] == value and assembly.system(each)
 
 
-def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without_reports() -> None:
+def test_an_operator_promotes_only_the_most_advanced_replica_of_a_system_without_node_events() -> None:
     promotions = [step for each in draw_scenarios() for step in each.faults if step.fault == "promote"]
     assert {(step.target, *step.options) for step in promotions} == {("most-advanced",)}
     for each in draw_scenarios("time_limit_s=1"):

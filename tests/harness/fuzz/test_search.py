@@ -19,10 +19,10 @@ from harness.scenario import scenario_file
 from harness.scenario.generated import scenarios
 from harness.scenario.generated.scenarios import FuzzTarget
 from harness.verdict import Verdict
-from tests.support.fakes.fuzz_runs import ERRORED, LOST, UNDECIDED, RuledRuns, run_suite
+from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns, run_suite
 
 FUZZ_TARGET = FuzzTarget(nodes=3, faults=("kill", "partition"))
-SKIPPED = {**UNDECIDED, "skipped": "no such fault"}
+SKIPPED = {**INCONCLUSIVE, "skipped": "no such fault"}
 
 
 def rule(planned: PlannedRun) -> dict[str, Any]:
@@ -37,7 +37,7 @@ def rule(planned: PlannedRun) -> dict[str, Any]:
         case 7:
             return ERRORED
         case 9:
-            return {**UNDECIDED, "headline": "no fault bit"}
+            return {**INCONCLUSIVE, "headline": "no fault bit"}
     return features
 
 
@@ -45,7 +45,7 @@ def fuzz(directory: Path, maker: Attempts, seeds: int = 10, **options: Any) -> F
     return run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=seeds), directory, maker, **options)
 
 
-def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> None:
+def test_fuzzing_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> None:
     result = fuzz(tmp_path, RuledRuns(rule))
     assert (result.verdict, result.runs) == (Verdict.FAILED, 10)
     assert result.verdicts == {"passed": 4, "inconclusive": 1, "error": 1, "failed": 4}
@@ -63,7 +63,7 @@ def test_a_search_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> 
     }
 
 
-def test_a_search_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
+def test_fuzzing_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
     suite = Fuzzing(FUZZ_TARGET, first=1, limit=5)
     run_suite(Fuzzing(FUZZ_TARGET, first=1, limit=2), tmp_path, RuledRuns(lambda planned: {}))
     result = suite.conclude(batch_directory.read(tmp_path))
@@ -107,28 +107,28 @@ def test_a_finding_that_does_not_recur_is_still_reported(tmp_path: Path) -> None
     "first,others,verdict",
     [
         ({}, {}, Verdict.PASSED),
-        (UNDECIDED, {}, Verdict.PASSED),
+        (INCONCLUSIVE, {}, Verdict.PASSED),
         (SKIPPED, {}, Verdict.PASSED),
         ({}, SKIPPED, Verdict.PASSED),
-        (UNDECIDED, UNDECIDED, Verdict.INCONCLUSIVE),
+        (INCONCLUSIVE, INCONCLUSIVE, Verdict.INCONCLUSIVE),
         (SKIPPED, SKIPPED, Verdict.INCONCLUSIVE),
         (ERRORED, {}, Verdict.ERROR),
         (LOST, ERRORED, Verdict.FAILED),
     ],
 )
-def test_a_search_passes_if_a_seed_passed_and_none_failed(
+def test_fuzzing_passes_if_a_seed_passed_and_none_failed(
     tmp_path: Path, first: dict[str, Any], others: dict[str, Any], verdict: Verdict
 ) -> None:
     maker = RuledRuns(lambda planned: first if planned.scenario.seed == 1 else others)
     assert fuzz(tmp_path, maker).verdict is verdict
 
 
-def test_a_search_without_a_seed_does_not_pass(tmp_path: Path) -> None:
+def test_fuzzing_without_a_seed_does_not_pass(tmp_path: Path) -> None:
     assert fuzz(tmp_path, RuledRuns(), 0).verdict is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("stop_after", [3, 2 * ROUND + 5])
-def test_a_resumed_search_tries_the_same_scenarios_as_one_that_never_stopped(
+def test_resumed_fuzzing_tries_the_same_scenarios_as_one_that_never_stopped(
     tmp_path: Path, stop_after: int
 ) -> None:
     seeds, straight, before, after = (
@@ -160,7 +160,9 @@ def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path:
 def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:
     cause = RootCause(verdict=Verdict.INCONCLUSIVE, checker="soundness", key="soundness", title="")
     reasons = {1: "n1 stayed down", 2: "no fault acted", 3: "n3 stayed down"}
-    maker = RuledRuns(lambda run: {**UNDECIDED, "causes": (cause,), "headline": reasons[run.scenario.seed]})
+    maker = RuledRuns(
+        lambda run: {**INCONCLUSIVE, "causes": (cause,), "headline": reasons[run.scenario.seed]}
+    )
     assert fuzz(tmp_path, maker, seeds=3).sections[1].lines == (
         "2 seeds, such as seed-1: n1 stayed down",
         "1 seed, such as seed-2: no fault acted",

@@ -40,7 +40,7 @@ def run_search(
         search.take(ready, result_for(ready))
 
 
-def test_a_search_is_independent_of_the_number_and_speed_of_workers() -> None:
+def test_fuzzing_is_independent_of_the_number_and_speed_of_workers() -> None:
     alone = run_search(Search(FuzzTarget(), first=5, limit=60, size=SIZE), 1)
     for seed in range(5):
         draws = random.Random(seed)
@@ -59,7 +59,7 @@ def test_scenarios_with_new_features_are_mutated_from_the_third_round_on() -> No
     assert {planned.scenario.name for planned in tries} == {f"seed-{seed}" for seed in range(400)}
 
 
-def test_a_search_runs_at_most_two_rounds_ahead_of_its_results() -> None:
+def test_fuzzing_runs_at_most_two_rounds_ahead_of_its_results() -> None:
     search = Search(FuzzTarget(), first=0, size=SIZE)
     out = [search.next() for _ in range(2 * SIZE)]
     assert all(out)
@@ -93,7 +93,7 @@ def test_a_scenario_with_many_faults_is_not_mutated() -> None:
         assert planned.scenario == scenarios.scenario(planned.scenario.seed, FuzzTarget())
 
 
-def test_a_search_draws_towards_the_overlap_that_earlier_rounds_have_not_shown() -> None:
+def test_fuzzing_prefers_the_overlap_that_earlier_rounds_have_not_shown() -> None:
     def search_after(feature: str) -> list[PlannedRun]:
         search, made = Search(FuzzTarget(faults=("kill", "pause")), first=0, limit=80, size=SIZE), []
         for planned in iter(search.next, None):

@@ -126,7 +126,7 @@ def test_a_hanging_run_is_an_error_of_its_test_case():
     plan(["hanging.py:Hanging", "reference"], run_limit="5s")
     result = nightly(code=3)
     assert states(result) == ["error", "passing"]
-    assert "had not ended after 5 s" in result["test_cases"][0]["example"]["error"]
+    assert "did not finish within 5 s" in result["test_cases"][0]["example"]["error"]
 
 
 def test_the_budget_ends_the_nightly_run_without_a_pass():
@@ -220,7 +220,7 @@ def test_a_nightly_run_with_a_damaged_journal_line_never_passes():
     nightly("--name", "7", "--fail-on", "failed", code=2)
 
 
-def test_a_known_finding_without_losses_does_not_excuse_a_bug_that_loses_writes():
+def test_a_known_finding_without_losses_does_not_permit_a_bug_that_loses_writes():
     Path("s.yaml").write_text(
         """
         name: s

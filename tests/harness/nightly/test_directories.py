@@ -125,7 +125,7 @@ def test_only_a_recent_unfinished_nightly_run_of_the_same_plan_resumes(tmp_path,
 @pytest.mark.parametrize(
     ("name", "message"), [("1", "have changed"), ("mine", "not the directory of a nightly run")]
 )
-def test_a_named_directory_must_hold_a_nightly_run_of_the_same_plan(directory, tmp_path, name, message):
+def test_a_named_directory_must_contain_a_nightly_run_of_the_same_plan(directory, tmp_path, name, message):
     (tmp_path / "mine/photos").mkdir(parents=True)
     with pytest.raises(UsageError, match=message):
         directories.open_nightly_run(tmp_path, PLAN, name, day(0))
@@ -136,7 +136,7 @@ def test_a_journal_that_lost_its_end_is_damaged(directory):
     assert not batch_directory.read(directory).damaged
     journal = directory / "journal.jsonl"
     journal.write_bytes(journal.read_bytes()[:-9])
-    assert batch_directory.read(directory).damaged == (f"{journal}: holds only 3 of 4 runs",)
+    assert batch_directory.read(directory).damaged == (f"{journal}: contains only 3 of 4 runs",)
 
 
 @pytest.mark.parametrize(
@@ -160,12 +160,12 @@ def plan_of(**fields):
     return replace(PLAN, test_cases=(PlannedTestCase(test_case=make_test_case("a"), scenario=scenario),))
 
 
-def test_running_a_lost_seed_again_does_not_mend_the_journal(tmp_path):
+def test_running_a_missing_seed_again_does_not_repair_the_journal(tmp_path):
     directory, record = directories.open_nightly_run(tmp_path, plan_of(), None, day(0))
     batch_directory.save_record(directory, replace(record, runs=1))
     directories.open_nightly_run(tmp_path, plan_of(), None, day(0))
     batch_directory.add_run(directory, run("a"))
-    assert "had lost 1 run" in batch_directory.read(directory).damaged[0]
+    assert "was missing 1 run" in batch_directory.read(directory).damaged[0]
 
 
 def test_a_nightly_run_does_not_go_on_after_its_adapter_was_edited(tmp_path):

@@ -21,12 +21,12 @@ KNOWN = (KnownFinding(finding="lost/async", issue="DB-1", reason="by design", te
         (run("a", "lost/asynchronous"), "failed", "failure", "lost/asynchronous"),
         (run("b", "lost/async"), "failed", "failure", "lost/async"),
         (run("a", "lost/async", "stale"), "failed", "failure", "of stale"),
-        (run("a", "lost/async", inconclusive_finding=True), "inconclusive", "failure", "of doubt"),
+        (run("a", "lost/async", inconclusive_finding=True), "inconclusive", "failure", "of unclear"),
         (run("a", "lost/async", error="n2 crashed"), "error", "error", "2 crashed"),
         (run("a", verdict=Verdict.FAILED), "failed", "failure", "cause was recorded"),
     ],
 )
-def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, message):
+def test_a_known_finding_permits_only_itself(tmp_path, one, verdict, tag, message):
     result = conclude(nightly_run("1", one, known=KNOWN), past())
     write_reports(tmp_path, result)
     assert result.verdict == verdict
@@ -43,7 +43,7 @@ def test_a_known_finding_excuses_only_itself(tmp_path, one, verdict, tag, messag
         ([], "was not tested"),
     ],
 )
-def test_a_finding_is_gone_only_after_its_seed_was_judged(runs, state):
+def test_a_finding_is_gone_only_after_its_seed_had_a_conclusive_run(runs, state):
     before = past(nightly_run("1", run("a", "lost/async", seed=7), known=KNOWN))
     result = conclude(nightly_run("2", *runs, test_cases="a", known=KNOWN), before)
     assert result.known[0].state == state
@@ -81,7 +81,8 @@ def test_a_nightly_run_says_what_changed():
     result = conclude(second, past(first))
     assert [(each.kind, each.subject) for each in result.changes] == [
         ("new finding", "stays"), ("new finding", "new"), ("finding gone", "old"), ("version", "db"),
-        ("version", "acked"), ("worse", "a"), ("better", "b"), (("test case " "added"), "e"), (("test case " "removed"), "d"),
+        ("version", "acked"), ("worse", "a"), ("better", "b"), ("test case added", "e"),
+        ("test case removed", "d"),
     ]  # fmt: skip
     assert [(each.key, each.since, each.runs) for each in result.findings] == [
         ("stays", "9", 2),
@@ -133,13 +134,13 @@ LOSES = (replace(KNOWN[0], loses=True),)
         (run("a", "lost/async", **LOSS), KNOWN + LOSES, "passed"),
         (run("a", "lost/async", **LOSS | {"permitted": 9, "forbidden": 0}), KNOWN, "passed"),
         (
-            run("a", "lost/async", inconclusive_finding=True, losing=["doubt"], **LOSS | {"forbidden": 0}),
+            run("a", "lost/async", inconclusive_finding=True, losing=["unclear"], **LOSS | {"forbidden": 0}),
             KNOWN,
             "inconclusive",
         ),
     ],
 )
-def test_an_entry_excuses_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
+def test_an_entry_permits_a_loss_only_if_it_says_so(tmp_path, one, known, verdict):
     result = conclude(nightly_run("1", one, known=known), past())
     assert result.verdict == verdict
     assert ("loses: true" in write_reports(tmp_path, result)) == (verdict == "failed")
@@ -227,8 +228,8 @@ def test_a_nightly_run_reports_a_measurement_that_has_changed():
 
 
 @pytest.mark.parametrize(("other", "verdict"), [("probe", "inconclusive"), ("primary-destroyed", "passed")])
-def test_a_nightly_run_passes_only_if_one_of_its_failures_applies(other, verdict):
+def test_a_nightly_run_passes_only_if_one_of_its_fault_scenarios_applies(other, verdict):
     void = run("replica-lags", verdict=Verdict.INCONCLUSIVE, skipped="no replica can lag", applies=False)
     result = conclude(nightly_run("1", run(other), void), past())
     assert result.verdict == verdict
-    assert ("db: no failure applies" in result.headline) is (verdict == "inconclusive")
+    assert ("db: no fault scenario is applicable" in result.headline) is (verdict == "inconclusive")

@@ -46,7 +46,7 @@ def test_the_matrix_has_every_combination_that_is_not_excluded(load):
         ("scenarios", ("none", "primary-isolated"), "primary-isolated"),
     ],
 )
-def test_faults_and_failures_give_the_test_cases_of_the_matrix_in_every_mode(load, key, names, one):
+def test_faults_and_fault_scenarios_give_the_test_cases_of_the_matrix_in_every_mode(load, key, names, one):
     plan = load(
         f"}}\n- {{{key}: [{', '.join(names)}], backend: sim, set: {{time_limit_s: 12, nodes: 5}}, rotate: true"
     )
@@ -97,14 +97,14 @@ def test_in_one_entry_a_fault_scenario_runs_in_every_mode_and_a_file_in_its_own(
     ]
 
 
-def test_a_failure_that_a_system_adds_gets_test_cases_for_that_system_only(load):
+def test_a_fault_scenario_that_a_system_adds_gets_test_cases_for_that_system_only(load):
     _, *test_cases = load("}\n- {scenarios: matrix, modes: async, systems: [redis, mariadb]").test_cases
     own = [each.test_case.system for each in test_cases if each.test_case.scenario == "late-replicas-restart"]
     assert own == ["mariadb"]
     assert len(test_cases) == 2 * len(usual(FAULT_SCENARIOS)) + 2
 
 
-def test_the_test_cases_of_failures_follow_set_systems_and_exclude(load):
+def test_the_test_cases_of_fault_scenarios_follow_set_systems_and_exclude(load):
     _, automatic, manual = load(
         "}\n- {scenarios: [none, primary-destroyed], set: {mode: sync, workload.rate: 7}, exclude: 'none.*',"
         "systems: [reference, {name: manual, settings: {failover: manual}}]"
@@ -113,7 +113,7 @@ def test_the_test_cases_of_failures_follow_set_systems_and_exclude(load):
     assert [each.scenario.faults[-1].fault for each in (automatic, manual)] == ["disk-loss", "promote"]
 
 
-def test_each_seed_of_a_generated_test_case_draws_its_own_faults_within_the_entry(load):
+def test_each_seed_of_a_generated_test_case_generates_its_own_faults_within_the_entry(load):
     _, test_case = load(
         "}\n- {generated: [pause], modes: sync, backend: sim, set: {nodes: 5, workload.rate: 7}"
     ).test_cases
@@ -130,7 +130,9 @@ def test_a_fault_that_the_machines_lack_is_refused_and_not_replaced_by_others(lo
         return {name: SimpleNamespace(works=not name) for name in subjects}
 
     monkeypatch.setattr(availability, "on_backend", lack_all)
-    with pytest.raises(UsageError, match="power-cut: local machines can't do that here"):
+    with pytest.raises(
+        UsageError, match="power-cut: the local backend cannot inject this fault on this host"
+    ):
         load("}\n- {generated: power-cut").fit_to_host()
 
 
@@ -169,7 +171,7 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
         ("", "budget: 0s", "allowed: more than 0"),
         ("", "jobs: 2", "budget: missing"),
         ("", "budget: 1h\nkeep: 5G", "keep: '5G' is not a mapping; allowed fields: size"),
-        ("", "budget: 1h\nknown: absent.yaml", "absent.yaml: can't be read"),
+        ("", "budget: 1h\nknown: absent.yaml", "absent.yaml: cannot be read"),
         ("backends: sim", "budget: 1h", "did you mean 'backend'"),
         (
             "modes: snyc, backend: [sim, local]",
@@ -197,7 +199,7 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
         (
             "}\n- {scenarios: replica-lags, modes: async, set: {nodes: 2}",
             "budget: 1h",
-            "plan.yaml:4:.*scenarios: replica-lags can't run: it takes 3 nodes",
+            "plan.yaml:4:.*scenarios: replica-lags cannot run: it needs 3 nodes",
         ),
         (
             "generated: all",
@@ -222,7 +224,7 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
         (
             "}\n- {generated: all, set: {seed: 3}",
             "budget: 1h",
-            "plan.yaml:4:.*generated: .*a search chooses that",
+            "plan.yaml:4:.*generated: .*the fuzzer sets this field",
         ),
         ("}\n- {generated: all, set: {nodes: x}", "budget: 1h", "plan.yaml:4:.*nodes"),
         ("}\n- {generated: all, systems: redis, backend: sim", "budget: 1h", "plan.yaml:4:.*redis"),

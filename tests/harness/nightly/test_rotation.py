@@ -1,4 +1,4 @@
-"""Test cases that take turns over the nightly runs: whose turn it is, and what a nightly run may conclude without the others."""
+"""Tests that rotating test cases take turns over several nightly runs."""
 
 from xml.etree import ElementTree as ET
 

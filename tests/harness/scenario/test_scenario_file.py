@@ -220,7 +220,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a name with a slash": (
         "name: ../x\nmode: async\n",
         [
-            "s.yaml:1:7: name: '../x' can't name a directory; allowed: letters, digits, '.', '_' and '-', "
+            "s.yaml:1:7: name: '../x' cannot name a directory; allowed: letters, digits, '.', '_' and '-', "
             "beginning with a letter or a digit, at most 80 characters"
         ],
     ),
@@ -482,8 +482,8 @@ def test_aliases_stand_for_their_values() -> None:
 @pytest.mark.parametrize(
     "make,message",
     [
-        (lambda path: None, "can't be read: No such file or directory"),
-        (lambda path: path.mkdir(), "can't be read: Is a directory"),
+        (lambda path: None, "cannot be read: No such file or directory"),
+        (lambda path: path.mkdir(), "cannot be read: Is a directory"),
         (lambda path: path.write_bytes(b"name: x\nmode: \xff\n"), ":2: not UTF-8 text"),
     ],
 )

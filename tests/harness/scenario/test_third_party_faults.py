@@ -88,7 +88,7 @@ def test_third_party_faults_are_generated_and_get_a_column_only_on_request(packa
     assert shown["columns"] == ["as-kill-all", "out-of-memory-replica"]
 
 
-def test_a_search_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) -> None:
+def test_fuzzing_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) -> None:
     # The workers of root ignore PYTHONPATH, so the packages are installed in an environment of their own.
     venv.create(tmp_path / "venv", symlinks=True)
     (site,) = tmp_path.glob("venv/lib/*/site-packages")
@@ -113,7 +113,7 @@ def test_a_search_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) 
             "import not_there\n",
             "fault 'as-kill' (theirs:AsKill) can't be loaded: No module named 'not_there'",
         ),
-        ("1 / 0\n", "the fault as-kill can't be loaded: ZeroDivisionError: division by zero"),
+        ("1 / 0\n", "the fault as-kill cannot be loaded: ZeroDivisionError: division by zero"),
     ],
 )
 def test_a_third_party_fault_that_is_invalid_or_cannot_load_is_named(

@@ -34,7 +34,7 @@ def theirs(tmp_path: Path) -> Path:
     return tmp_path / "theirs.py"
 
 
-def test_the_bugs_cases_and_search_space_of_a_third_party_system_are_used(theirs: Path) -> None:
+def test_the_bugs_examples_and_search_space_of_a_third_party_system_are_used(theirs: Path) -> None:
     system = f"{theirs}:Rich"
     assert assembly.can_simulate(system) and list(target.bugs(system)) == ["lazy"]
     assert [file.name for file in matrix.example_files(system)] == ["case.yaml"]

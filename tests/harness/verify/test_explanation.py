@@ -292,7 +292,7 @@ def test_the_probe_alone_can_pass_and_says_that_no_scenario_was_tried(tmp_path):
 
 def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):
     result, _ = verify(tmp_path, {"probe": probed("impossible", None)}, fault_scenarios=("probe",))
-    assert result.verdict is Verdict.INCONCLUSIVE and "stall no copy" in result.headline
+    assert result.verdict is Verdict.INCONCLUSIVE and "cannot stall any copy" in result.headline
 
 
 def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_fix(tmp_path):

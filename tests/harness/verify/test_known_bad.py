@@ -154,7 +154,10 @@ def test_the_reports_of_a_missed_known_bad_configuration_agree_with_its_test_cas
         runner.run(maker.make(planned, tmp_path / "a", math.inf))
         runner.run(maker.close())
     for name in ("report.html", "summary.md"):
-        assert "INCONCLUSIVE: the control of primary-destroyed was not" in (tmp_path / "a" / name).read_text()
+        assert (
+            "INCONCLUSIVE: the known-bad configuration for primary-destroyed lost no"
+            in (tmp_path / "a" / name).read_text()
+        )
 
 
 def test_the_other_modes_pass_once_async_has_lost_a_write() -> None:

@@ -187,9 +187,9 @@ def test_the_rows_are_grouped_and_a_loss_during_maintenance_is_listed_separately
     plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "injections": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
-    assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Planned work"]
+    assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Maintenance"]
     headings = [row[0] for row in batch_text.all_test_cases(result).rows if not row[1]]
-    assert headings == ["CRASHES", "DISKS", "PLANNED WORK"]
+    assert headings == ["CRASHES", "DISKS", "MAINTENANCE"]
     assert "<small>no machine failed</small>" in page
     assert re.search("writes were lost although no machine failed: [a-z_]+-switchover$", result.headline)
 
@@ -201,7 +201,7 @@ def test_failures_and_single_faults_have_a_table_each() -> None:
         [
             "Nothing fails",
             "The primary is killed, and restarts",
-            "The primary is lost, with data that it has not sent",
+            "The primary is destroyed before it has replicated its latest writes",
         ],
         ["kill"],
     ]

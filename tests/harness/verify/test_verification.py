@@ -98,7 +98,7 @@ def test_the_example_is_in_the_package() -> None:
     ("other", "verdict", "headline"),
     [
         ("primary-restarts", Verdict.PASSED, "in 1 of 1 scenario, sync kept its guarantee"),
-        ("none", Verdict.INCONCLUSIVE, "no failure applies"),
+        ("none", Verdict.INCONCLUSIVE, "no fault scenario is applicable"),
     ],
 )
 def test_a_scenario_that_does_not_apply_is_named_and_not_counted(

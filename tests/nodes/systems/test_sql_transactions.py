@@ -70,6 +70,6 @@ def test_each_system_says_what_repeatable_read_guarantees(system, model):
 )
 def test_a_workload_that_the_client_lacks_is_refused_with_the_scenario(system, workload, lacking):
     with pytest.raises(
-        UsageError, match=f"{system} can't run the workload {workload}: its client lacks {lacking}$"
+        UsageError, match=f"{system} cannot run the workload {workload}: its client lacks {lacking}$"
     ):
         scenario_file.parse(f"{{name: a, system: {system}, mode: async, workload: {workload}}}", "a.yaml")

@@ -21,7 +21,7 @@ from harness.verdict import Verdict
 
 LOST = {"keys": ("durability",)}
 ERRORED = {"verdict": Verdict.ERROR, "error": "odd", "headline": "odd"}
-UNDECIDED = {"verdict": Verdict.INCONCLUSIVE}
+INCONCLUSIVE = {"verdict": Verdict.INCONCLUSIVE}
 
 Rule = Callable[[PlannedRun], dict[str, Any]]
 

@@ -97,7 +97,7 @@ def test_every_test_case_passes_and_only_the_weak_modes_lose_writes(
 
 
 @pytest.mark.parametrize("failover", FAILOVERS)
-def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
+def test_async_loses_unreplicated_writes_and_the_operator_is_not_the_cause(
     tmp_path: Path, failover: str
 ) -> None:
     result = simulate(tmp_path, make_test_case("async", "primary-isolated", failover=failover))
@@ -114,7 +114,7 @@ def test_async_loses_unreplicated_writes_and_the_operator_is_not_blamed(
         ("flush-fails", ["flush-error n1", "power-cut n1"]),
     ],
 )
-def test_a_short_failure_strikes_its_targets_before_it_heals(
+def test_a_short_fault_takes_effect_on_its_targets_before_it_heals(
     tmp_path: Path, fault_scenario: str, expected: list[str]
 ) -> None:
     injections = steps(simulate(tmp_path, make_test_case("semi_sync", fault_scenario)))
@@ -133,7 +133,7 @@ def test_a_short_failure_strikes_its_targets_before_it_heals(
         ("flush-pending", [("partition", 1), ("slow-disk", 1), ("power-cut", 1)]),
     ],
 )
-def test_the_primary_is_lost_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
+def test_the_primary_is_destroyed_before_any_replica_returns_and_stays_away_until_it_has_a_successor(
     tmp_path: Path, fault_scenario: str, before: list[tuple[str, int]], failover: str
 ) -> None:
     result = simulate(tmp_path, make_test_case("semi_sync", fault_scenario, failover=failover))
@@ -165,14 +165,14 @@ ROLES = [
 
 
 @pytest.mark.parametrize(("mode", "cluster", "spare", "needed"), sample(ROLES, ROLES[::3]))
-def test_the_spare_replicas_are_cut_off_and_the_others_lose_power_with_a_flush_pending(
+def test_the_spare_replicas_are_isolated_and_the_others_lose_power_with_a_flush_pending(
     tmp_path: Path, mode: str, cluster: dict[str, Any], spare: str, needed: str
 ) -> None:
     by_aim = {
         each.aim: each for each in steps(simulate(tmp_path, make_test_case(mode, "flush-pending", **cluster)))
     }
-    struck = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
-    assert [struck.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
+    targeted = {aim: " ".join(each.targets) for aim, each in by_aim.items()}
+    assert [targeted.get(aim, "") for aim in ("spare", "needed", "$slow")] == [spare, needed, needed]
     assert by_aim["needed"].injected_ns < by_aim["$slow"].injected_ns < by_aim["needed"].healing_ns
 
 
@@ -217,7 +217,7 @@ def test_sync_acknowledges_writes_while_its_flushes_are_slow(tmp_path: Path) -> 
         ("async", {"nodes": 2, "failover": "manual"}, ""),
     ],
 )
-def test_the_contract_decides_which_failures_apply(
+def test_the_contract_decides_which_fault_scenarios_apply(
     mode: str, cluster: dict[str, Any], ruled_out: str
 ) -> None:
     names = ("primary-destroyed", "primary-isolated", "replica-lags", "primary-paused", "logs-diverge")
@@ -234,7 +234,7 @@ def test_a_real_database_without_a_timeout_is_tried_for_forty_seconds(fault_scen
     assert [(each.that, each.seconds) for each in loss.before] == [("tried", 40)]
 
 
-def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_judged_again(tmp_path: Path) -> None:
+def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_checked_again(tmp_path: Path) -> None:
     scenario = make_test_case("quorum", "primary-paused", failover="manual")
     faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
@@ -252,7 +252,7 @@ def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: P
     assert result.headline.endswith("needed no new space")
 
 
-def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_cut_off(tmp_path: Path) -> None:
+def test_the_successor_is_killed_and_replaced_while_the_first_primary_is_isolated(tmp_path: Path) -> None:
     cut, kill = steps(
         simulate(tmp_path, make_test_case("quorum", "logs-diverge", lease_ms=1400, election_ms=1500))
     )
@@ -295,7 +295,7 @@ def test_an_operator_loses_writes_only_by_promoting_the_replica_that_lags(
 
 @pytest.mark.parametrize("fault_scenario", ["primary-isolated", "replicas-down"])
 @pytest.mark.parametrize("after_ms", size([90_000], [5000, 90_000]))
-def test_a_failure_outlasts_the_timeout_after_which_the_primary_goes_on_alone(
+def test_a_fault_scenario_outlasts_the_timeout_after_which_the_primary_goes_on_alone(
     tmp_path: Path, fault_scenario: str, after_ms: int
 ) -> None:
     scenario = make_test_case("semi_sync", fault_scenario, failover="manual", degrade_after_ms=after_ms)
@@ -315,7 +315,7 @@ def test_a_promotion_during_the_recovery_counts_as_a_failover(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("mode", ["async", "sync", "quorum"])
-def test_every_failure_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
+def test_every_fault_scenario_needs_clients_that_write_at_its_first_fault_and_under_it(mode: str) -> None:
     for fault_scenario in FAULT_SCENARIOS.keys() - {"none", "probe"}:
         plan = make_test_case(mode, fault_scenario).faults
         claims = [each.that for step in plan for each in (*step.before, *step.during)]

@@ -1,4 +1,4 @@
-"""What really happens in the failures of planned work, and when they prove nothing. The store is simulated."""
+"""Tests the effects of the maintenance scenarios, and when they are inconclusive, on the simulated store."""
 
 from itertools import pairwise
 from pathlib import Path
@@ -49,7 +49,7 @@ CLUSTERS = [
 
 
 @pytest.mark.parametrize(("fault_scenario", "mode", "nodes", "failover"), sample(CLUSTERS, CLUSTERS[1::5]))
-def test_each_failure_concludes_on_other_clusters(
+def test_each_fault_scenario_concludes_on_other_clusters(
     tmp_path: Path, fault_scenario: str, mode: str, nodes: int, failover: str
 ) -> None:
     scenario = make_test_case(fault_scenario, mode, nodes, failover=failover)
@@ -104,7 +104,7 @@ def test_mysql_gets_time_to_begin_its_copy(failover: str) -> None:
     assert kill.before[0].seconds == 20
 
 
-def test_a_copy_that_ends_before_the_primary_dies_proves_nothing(tmp_path: Path) -> None:
+def test_a_copy_that_ends_before_the_primary_crashes_proves_nothing(tmp_path: Path) -> None:
     scenario = make_test_case("replica-rebuilt")
     wipe, throttle, kill = scenario.faults
     assert throttle.otherwise is None, "machines that can't throttle must skip the failure"

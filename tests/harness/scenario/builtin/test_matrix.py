@@ -41,7 +41,7 @@ def not_applicable(suite: Verification) -> tuple[str, ...]:
     return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not applicable"]
 
 
-def test_by_default_every_mode_meets_every_failure_and_no_example_case_runs() -> None:
+def test_by_default_every_mode_meets_every_fault_scenario_and_no_example_scenario_runs() -> None:
     found = make_test_cases()
     assert [name for name, run in found.items() if run.fault in usual(FAULT_SCENARIOS)] == [
         f"{mode}-{fault_scenario}" for mode in Mode for fault_scenario in usual(FAULT_SCENARIOS)
@@ -108,7 +108,7 @@ def test_full_adds_every_variant_of_the_usual_faults_and_the_cases_of_its_modes(
         ({"scenarios": (OWN,), "examples": ("async-tail",)}, "mine async-tail"),
     ],
 )
-def test_named_failures_and_faults_replace_the_default_test_cases(
+def test_named_fault_scenarios_and_faults_replace_the_default_test_cases(
     plan: dict[str, Any], expected: str
 ) -> None:
     assert [run.name for run in Verification(Plan(**plan)).runs] == expected.split()
@@ -135,7 +135,7 @@ def test_named_failures_and_faults_replace_the_default_test_cases(
         (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
         (
             Plan(fault_scenarios=("replica-lags",), nodes=2),
-            ".*replica-lags can't run: it takes 3 nodes with data",
+            ".*replica-lags cannot run: it needs 3 nodes with data",
         ),
     ],
 )
@@ -170,7 +170,7 @@ def test_a_user_scenario_runs_alone_and_unchanged() -> None:
     assert run.scenario == OWN and (run.name, run.title, run.fault) == ("mine", "mine", None)
 
 
-def test_each_test_case_is_the_same_on_each_kind_of_machines() -> None:
+def test_each_test_case_is_the_same_on_each_backend() -> None:
     found = make_test_cases(
         scenarios=(OWN,), fault_scenarios=("primary-destroyed",), modes=SYNC, backends=("sim", "local")
     )
@@ -202,13 +202,13 @@ def test_each_test_case_is_the_same_on_each_kind_of_machines() -> None:
         (Mode.SYNC, 3, "witness", "replica-lags"),
     ],
 )
-def test_a_failure_that_needs_more_nodes_with_data_is_not_applicable_and_is_no_skip(
+def test_a_fault_scenario_that_needs_more_nodes_with_data_is_not_applicable_and_is_no_skip(
     mode: Mode, nodes: int, failover: str, lacking: str
 ) -> None:
     suite = Verification(
         Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
     )
-    assert [line.partition(": it takes ")[0] for line in not_applicable(suite)] == lacking.split()
+    assert [line.partition(": it needs ")[0] for line in not_applicable(suite)] == lacking.split()
     assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAULT_SCENARIOS)).difference(
         lacking.split()
     )
@@ -224,7 +224,7 @@ def test_only_a_full_disk_gets_long_keys_and_only_if_the_system_takes_them() -> 
     assert options("etcd", "flush-fails") == options("reference", "disk-fills") == {}
 
 
-def test_on_hosts_the_default_leaves_out_the_failures_that_need_a_faulty_disk() -> None:
+def test_on_hosts_the_default_leaves_out_the_fault_scenarios_that_need_a_faulty_disk() -> None:
     default = plugins.make(Backend, "ssh").default_matrix()
     assert set(usual(FAULT_SCENARIOS)) ^ set(default.fault_scenarios) == {
         "flush-pending",
@@ -249,7 +249,7 @@ def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None
         make_test_cases(system="etcd", modes=SYNC)
 
 
-def test_a_system_adds_its_own_failures_around_the_loss_of_the_primary() -> None:
+def test_a_system_adds_its_own_fault_scenarios_around_the_destruction_of_the_primary() -> None:
     runs = Verification(Plan(system="mariadb", modes=(Mode.SEMI_SYNC,))).runs
     faults = {run.fault: run.scenario.faults for run in runs if run.fault}
     assert list(faults) == [*usual(FAULT_SCENARIOS), "late-replicas-restart", "late-replicas-lose-power"]

@@ -27,7 +27,7 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
         (cluster("mariadb", parameters={TIMEOUT: 10_000}), 10, None),
         (cluster("mariadb", parameters={TIMEOUT: 3_600_000}), 20, f"parameters.{TIMEOUT} is 3600 s"),
         (cluster("mariadb", parameters={TIMEOUT.replace("_", "-"): 3_600_000}), 20, "is 3600 s"),
-        (cluster("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which counts as never"),
+        (cluster("mariadb"), 0, f"parameters.{TIMEOUT} is 50 days, which is treated as infinite"),
         (cluster("mariadb", Mode.ASYNC, failover="automatic", failover_after_s=7), 7, None),
         (cluster("postgresql", failover="manual", failover_after_s=7), 0, None),
         (cluster("patroni"), 20, None),
@@ -38,12 +38,16 @@ def cluster(system: str, mode: Mode = Mode.SEMI_SYNC, **settings: Any) -> Scenar
             40,
             "40 s",
         ),
-        (cluster("reference", lease_ms=60_000, election_ms=120_000), 180, "is 120 s. Acked can't shorten it"),
-        (cluster("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "can't shorten it"),
+        (
+            cluster("reference", lease_ms=60_000, election_ms=120_000),
+            180,
+            "is 120 s. Acked cannot shorten it",
+        ),
+        (cluster("zookeeper", Mode.QUORUM, parameters={"syncLimit": 1000}), 500, "cannot shorten it"),
         (cluster("patroni", patroni={"ttl": 300}), 20, "patroni.ttl is 300 s"),
     ],
 )
-def test_the_primary_is_cut_off_for_longer_than_the_longest_timeout_that_counts(
+def test_the_primary_is_isolated_for_longer_than_the_longest_timeout_that_counts(
     given: Scenario, longest_s: float, message: str | None
 ) -> None:
     scenario = matrix.scenario(given, MatrixColumn("primary-isolated"), seed=1)
@@ -54,14 +58,14 @@ def test_the_primary_is_cut_off_for_longer_than_the_longest_timeout_that_counts(
     assert message in text if message else not text
 
 
-def test_a_timeout_is_shortened_only_in_the_failures_and_the_report_says_so() -> None:
+def test_a_timeout_is_shortened_only_in_the_fault_scenarios_and_the_report_says_so() -> None:
     plan = Plan(
         modes=(Mode.SEMI_SYNC, Mode.SYNC), fault_scenarios=("primary-destroyed",), faults=("kill:all",)
     )
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
     assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (
-        "degrade_after_ms is 90 s. The failures ran with 20 s, so that they outlast it.",
+        "degrade_after_ms is 90 s. The fault scenarios ran with 20 s, so that they outlast it.",
     )
 
 

@@ -65,7 +65,7 @@ def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
     assert len(without_kills) > 0.3 * len(SEEDS), "each seed leaves some kinds out"
 
 
-def test_some_crashes_are_aimed_at_steps_of_an_acknowledgement():
+def test_some_crashes_target_steps_of_an_acknowledgement():
     points = {
         step.options["at"]
         for seed in range(1000)

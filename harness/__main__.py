@@ -16,7 +16,7 @@ def main() -> None:
     from harness.run import signals
 
     signals.take()
-    gc.set_threshold(20_000)  # the objects of imports stay alive, so frequent collections find nothing
+    gc.set_threshold(20_000)  # imports create long-lived objects, so frequent collections would free nothing
     args = sys.argv[1:]
     try:
         from harness.cli import command_line, streams
@@ -29,7 +29,7 @@ def main() -> None:
         output = streams.install()
         code = command_line.interrupted(args)
     signals.block()
-    gc.freeze()  # spares the interpreter a search for garbage at its exit
+    gc.freeze()  # saves the time of a garbage collection at exit
     status = command_line.exit_status(args, streams.finish(code, output))
     if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:  # an import would slow down `--help`
         os._exit(status)

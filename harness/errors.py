@@ -1,8 +1,8 @@
-"""Every error that the harness raises on purpose, sorted by what the reader must do next."""
+"""The exceptions that Acked raises deliberately. The class of an error indicates what the user must do next."""
 
 
 class AckedError(Exception):
-    """The root of all errors of this project."""
+    """The base class of Acked's errors."""
 
 
 class UsageError(AckedError):
@@ -10,19 +10,19 @@ class UsageError(AckedError):
 
 
 class MissingError(AckedError):
-    """Something must be installed or permitted first; the message says what and how."""
+    """Something must be installed or permitted first. The message explains what is missing and how to get it."""
 
 
 class NodeError(AckedError):
-    """A machine or the system on it misbehaved; the message names the node and where its log is."""
+    """A machine or the system on it failed. The message names the node and the location of its log."""
 
 
 class DirectoryError(AckedError):
-    """A run's directory can't be written. Free some space or choose another directory."""
+    """A run's directory cannot be written. Free some space or choose another directory."""
 
 
 class DamagedError(AckedError):
-    """A recorded file can't be read. The message names the file and the line."""
+    """A recorded file cannot be read. The message names the file and the line."""
 
 
 class PluginError(AckedError):
@@ -30,11 +30,11 @@ class PluginError(AckedError):
 
 
 class KilledError(AckedError):
-    """The process of the run was killed. Its recording still exists."""
+    """The process that performed the run was killed. What it had recorded still exists."""
 
 
 class HarnessError(AckedError):
-    """A defect of the harness itself: please report it with the run directory."""
+    """A bug in the harness itself. Please report it, and attach the run's directory."""
 
 
 class OperationFailed(AckedError):

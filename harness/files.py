@@ -1,17 +1,14 @@
-"""Atomic file writes with one-line error messages.
+"""Writes files atomically, tracks which files Acked created, and manages temporary directories.
 
-Records which files Acked made in a directory of results, so that pruning removes no others.
+Each directory of results has a manifest, `acked-files.txt`, so that pruning deletes only Acked's own files. The
+first line is the directory's name, so a copy under another name is treated as the user's. Every other line names
+a file, and is written *before* the file is created, so the manifest is complete even if the run is killed. The
+manifest contains only names, so it remains valid after the directory is restored from a cache or an archive.
 
-The directory has a manifest, `acked-files.txt`. Its first line is the directory's name, so a copy under another
-name is the user's. Each further line names a file *before* Acked creates it, so the manifest of a killed run is
-complete. A manifest holds only names, so it stays true when a cache or an archive restores the directory.
-
-Temporary directories that are removed even if their process is killed.
-
-A process holds a lock on each directory that it uses, and the kernel releases the lock when the process ends. An
-unlocked directory is therefore abandoned, and the next `Scratch` in the same place removes it. On a file system
-without locks, no directory ever counts as abandoned. A file inside has the directory's name, so a copy is never
-removed.
+A `Scratch` directory is removed even if its process is killed. The process locks the directory, and the kernel
+releases the lock when the process exits. The next `Scratch` in the same parent removes all unlocked directories.
+On a file system without locks, it removes none. A marker file contains the directory's name in its own name, so a
+copy of the directory is never removed.
 """
 
 import contextlib
@@ -34,19 +31,19 @@ _FULL = {errno.ENOSPC, errno.EDQUOT}
 
 @contextlib.contextmanager
 def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
-    """Turn a failure to write below `path` into one clear line, which ends with the fix.
+    """Convert an OSError from writing under `path` to a one-line error that ends with `fix`.
 
-    Raises DirectoryError when the disk is full, and UsageError when the place can't be written to.
+    Raises DirectoryError if the disk is full, and UsageError for any other problem.
     """
     try:
         yield
     except OSError as error:
-        text = f"{error.filename or path}: can't be written: {error.strerror or error}{fix}"
+        text = f"{error.filename or path}: cannot be written: {error.strerror or error}{fix}"
         raise (DirectoryError if error.errno in _FULL else UsageError)(text) from error
 
 
 def write(path: Path, data: bytes) -> None:
-    """Replace a file atomically, and claim it if it is new. Raises the same errors as `explain_write_errors`."""
+    """Replace a file atomically, and add a new file to the manifest. Raises DirectoryError or UsageError."""
     with explain_write_errors(path):
         part = path.with_name(f".{path.name}.part")
         try:
@@ -77,20 +74,22 @@ _recording: set[Path] = set()
 
 
 def begin(directory: Path) -> None:
-    """Record from now on what this process creates in a directory that Acked made. Raises OSError."""
+    """Start the manifest of a directory that Acked created, and record new files in it. Raises OSError."""
     directory = directory.resolve()
     _recording.add(directory)
     manifest = directory / FILE
     if not manifest.exists() or not manifest.stat().st_size:
         try:
             _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
-        except OSError:  # on a full disk, an empty manifest would keep the directory for ever
+        except (
+            OSError
+        ):  # on a full disk, an empty manifest would prevent the directory from ever being pruned
             manifest.unlink(missing_ok=True)
             raise
 
 
 def resume(path: Path) -> None:
-    """Record from now on in the manifest that covers the directory `path`, if there is one."""
+    """Record new files in the existing manifest that covers the directory `path`, if there is one."""
     path = path.resolve()
     for directory in (path, *path.parents):
         if _read(directory) and path in Manifest(directory):
@@ -99,10 +98,10 @@ def resume(path: Path) -> None:
 
 
 def claim(path: Path, *, contents: bool = False) -> Path:
-    """Enter a file or a directory that is about to be created, and return its path. Raises OSError.
+    """Add a file or a directory to the manifest before it is created, and return its path. Raises OSError.
 
-    With `contents`, everything that will be in the directory is Acked's too. A file that exists keeps its owner.
-    Nothing is entered outside the directories that this process has begun or resumed.
+    With `contents`, everything that is later put in the directory also belongs to Acked. Nothing is recorded if
+    the path already exists, or if it is outside the directories that were passed to `begin` or `resume`.
     """
     if _recording and not os.path.lexists(path):
         real = path.resolve()
@@ -112,9 +111,10 @@ def claim(path: Path, *, contents: bool = False) -> Path:
 
 
 class Manifest:
-    """What Acked made in `directory`. `original` is false if the directory has no manifest, is a copy, or was renamed.
+    """The list of files that Acked created in `directory`.
 
-    A manifest may come from elsewhere, so its lines are only compared with what the directory holds.
+    `original` is false if the directory has no manifest, is a copy, or was renamed. A manifest may be untrusted,
+    so its lines are never used as paths. They are only compared with the names that exist in the directory.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -133,11 +133,11 @@ class Manifest:
         return (entered or path == self.directory) and not path.is_symlink()
 
     def foreign(self, path: Path) -> list[Path]:
-        """Return what Acked did not make at or below `path`."""
+        """Return the paths at or below `path` that Acked did not create."""
         return [each for each, own in self._walk(path) if not own]
 
     def remove(self, path: Path) -> None:
-        """Remove what Acked made at or below `path`. A directory with foreign files stays. Raises OSError."""
+        """Remove what Acked created at or below `path`, but keep directories with other files. Raises OSError."""
         for each in [each for each, own in self._walk(path) if own]:
             with contextlib.suppress(FileNotFoundError):
                 if not each.is_dir() or each.is_symlink():
@@ -146,7 +146,7 @@ class Manifest:
                     each.rmdir()
 
     def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
-        """Yield each path, and whether Acked made it. The order lets an interrupted removal be repeated."""
+        """Yield each path and whether Acked created it. Manifests come last, so a removal can be resumed."""
         if not own and path not in self:
             yield path, False
             return
@@ -204,7 +204,7 @@ class Scratch:
 
 
 def temporary_directory() -> str:
-    """Return the system's temporary directory. Raises MissingError if it can't be written."""
+    """Return the system's temporary directory. Raises MissingError if it cannot be written."""
     try:
         return tempfile.gettempdir()
     except FileNotFoundError as error:
@@ -243,7 +243,7 @@ def hold(directory: Path) -> int:
 
 @contextlib.contextmanager
 def lock_if_unused(directory: Path) -> Iterator[bool]:
-    """Yield whether a directory is unused. If so, no process can take it until the context ends."""
+    """Yield whether a directory is unused. If it is, no other process can lock it until the context exits."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         try:

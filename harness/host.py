@@ -1,9 +1,7 @@
-"""Adapts the process to the limits and habits of its host. All child processes inherit the result.
+"""Checks and adjusts the resource limits and the environment of this process. Child processes inherit the changes.
 
-Memory limits, so that a large check ends as inconclusive instead of exhausting the host.
-
-The kernel enforces the limit (RLIMIT_DATA), so it also covers numpy. An allocation beyond the
-limit raises MemoryError.
+The memory limit makes a large check end as inconclusive instead of exhausting the host's memory. The kernel
+enforces it (RLIMIT_DATA), so it also covers numpy. An allocation beyond the limit raises MemoryError.
 """
 
 import contextlib
@@ -23,7 +21,7 @@ _HIDDEN = [Path("/", directory) for directory in ("run", "dev/shm", "proc")]
 
 
 def adapt() -> None:
-    """Raise the limit of open files, keep the owner's rights out of the umask, and drop a hidden TMPDIR."""
+    """Raise the open-file limit, clear the umask's owner bits, and unset a TMPDIR hidden from local machines."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
     os.umask(os.umask(0o077) & 0o077)
@@ -33,7 +31,7 @@ def adapt() -> None:
 
 
 def require_open_files(clients: int) -> None:
-    """Raise MissingError if the connections of so many clients would leave a run no files for its own work."""
+    """Raise MissingError if the open-file limit is too low for this many clients and the run's own files."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if limit < (needed := clients + _FILES_BESIDE_CLIENTS):
         raise MissingError(
@@ -42,13 +40,13 @@ def require_open_files(clients: int) -> None:
 
 
 def find_hiding_directory(path: Path | str) -> Path | None:
-    """Return the directory that hides a path from local machines, because each of them has its own. Else None."""
+    """Return the parent of `path` that each local machine replaces with a private mount, such as /run, or None."""
     ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
     return next((each for each in _HIDDEN for way in ways if way.is_relative_to(each)), None)
 
 
 def find_clash() -> str | None:
-    """Return one line of advice if Python finds another module in place of one of Acked's packages."""
+    """Return a one-line error with a fix if another module shadows one of Acked's packages, and otherwise None."""
     home = os.path.realpath(f"{__file__}/../..")
     for name in ("nodes", "checkers", "faults"):
         spec = importlib.util.find_spec(name)

@@ -1,6 +1,6 @@
-"""Finds what this installation of Acked lacks, and words the commands that install it.
+"""Builds the shell commands that error messages suggest, such as the command that installs a missing package.
 
-Acked's environment is often not on the PATH, least of all under sudo. So each command names its program in full.
+Acked's environment is often not on the PATH, especially under sudo, so the commands use full paths where needed.
 """
 
 import importlib.util
@@ -17,9 +17,10 @@ from harness import interpreter
 
 
 def pip_command(*modules: str, package: str = "acked") -> str:
-    """Return the command that installs modules which the extras of `package` require; "" if they require none.
+    """Return the command that installs the optional dependencies of `package` that provide `modules`, or "".
 
-    A requirement provides a module if the module's name is a word of its own name: `nats-py` provides `nats`.
+    A dependency is assumed to provide a module if the module's name is part of its name, as `nats` is in
+    `nats-py`.
     """
     optional = (
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
@@ -29,7 +30,7 @@ def pip_command(*modules: str, package: str = "acked") -> str:
 
 
 def pip_install(*arguments: str) -> str:
-    """Return the command that installs into Acked's environment. An environment that uv made has no pip."""
+    """Return the command that installs packages into Acked's environment. It uses uv if pip is not installed."""
     if importlib.util.find_spec("pip") is None:
         return shlex.join(["uv", "pip", "install", "--python", sys.executable, *arguments])
     return shlex.join(

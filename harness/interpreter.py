@@ -1,7 +1,7 @@
-"""The one way to start another Python. That Python never imports a module from the working directory.
+"""Builds the command line of every child Python process, so that none imports from the working directory.
 
-Acked often runs as root, in a directory that holds other people's files. A plain `python -m` or `python -c` would
-run a `selectors.py` or a `msgspec.py` there.
+Acked often runs as root in a directory that contains other people's files. A plain `python -m` or `python -c`
+would execute a file such as `selectors.py` or `msgspec.py` from that directory.
 """
 
 import os
@@ -10,13 +10,13 @@ from enum import Enum
 
 
 class Imports(Enum):
-    """What a child may import besides the standard library. Each value holds Python's options for that."""
+    """What a child process may import besides the standard library. Each value is a tuple of Python options."""
 
     NOTHING = ("-I", "-S")
     GIVEN = ("-P",)
     """The installed packages, and the PYTHONPATH that the caller sets."""
     INSTALLED = ("-P", "-E") if os.geteuid() == 0 else ("-P",)
-    """The installed packages. The user's PYTHONPATH counts too, except for root."""
+    """The installed packages, and the user's PYTHONPATH unless the user is root."""
 
 
 def command(*arguments: str, imports: Imports = Imports.INSTALLED, python: str = sys.executable) -> list[str]:

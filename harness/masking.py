@@ -1,13 +1,12 @@
-"""Replaces secrets with `***` in whatever is made to be handed on.
+"""Masks secrets in Acked's output, and hides the user's environment variables from database drivers.
 
-A secret is recognized by its place: it is the value of a name such as `masterauth`, or the password in a URL. A
-`Mask` also remembers the secrets of a scenario and of the environment, and finds them where a server quotes them.
+Secrets are replaced by `***` in everything that users may share, such as reports. A secret is recognized by its
+context: it is the value of a name such as `masterauth`, or the password in a URL. A `Mask` also remembers the
+secrets in a scenario and in the environment, and masks them wherever a server quotes them.
 
-Keeps the caller's environment from the clients.
-
-Drivers run in Acked's own process, and many obey variables: libpq takes `synchronous_commit` from PGOPTIONS, and
-HTTP libraries send their requests to `http_proxy`. No list of such variables would be complete. So a run removes
-all variables except the few that Acked itself needs.
+Drivers run in Acked's own process, and many of them read environment variables. For example, libpq takes
+`synchronous_commit` from PGOPTIONS, and HTTP libraries use `http_proxy`. No list of such variables would be
+complete, so `withhold` removes all variables during a run, except the few that Acked itself needs.
 """
 
 import contextlib
@@ -31,7 +30,7 @@ _NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?<!fencing[-_ ])(?P<n
       | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key | filekey
       | (?<![a-z])(?:pass|pwd|auth) | (?-i:Pass|Pwd) )
     s? (?: [-_.]?(?:cmd|command|hash|id|key|new|old|value|\d+) )? )"""
-"""The end of the name of a secret. So `ssl_passphrase_command` is one, and `password_encryption` is not."""
+"""Matches the end of a secret's name. It matches `ssl_passphrase_command`, but not `password_encryption`."""
 
 _QUOTED = r""" "(?:\\[^\0]|[^"\\\0])*" | '(?:\\[^\0]|''|[^'\\\0])*' """
 _WORD = rf"(?:{_QUOTED}|[^\s\0]+)"
@@ -62,37 +61,38 @@ _PLACES = {
     ),
     "curl|etcdctl": (rf"\b(?:curl|etcdctl){_LATER}(?:-u|--user)[ \0=][^\s\0:]+:(?P<value>[^\s\0]+)",),
 }
-"""Where a line holds a secret, by the words that make a search worthwhile. NUL precedes each word of an argv."""
+"""Patterns that locate a secret in a line. Each key is a cheap pattern that must match before its group is tried.
+In an argv, each argument is preceded by NUL."""
 
 _SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
 _METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
 _COMMON = re.compile(r".{0,5}|[A-Za-z][a-z]{5,11}|\d{6,9}")
-"""A secret like this may also be an innocent word or number, such as `postgres`."""
+"""Matches secrets that could also be an ordinary word or number, such as `postgres`."""
 
 
 class Mask:
-    """Masks secrets by their place, and masks every occurrence of the secrets that `sources` hold."""
+    """Masks secrets that are recognizable by their context, and every occurrence of the secrets in `sources`."""
 
     def __init__(self, *sources: object) -> None:
         self._sources = sources
 
     def text(self, text: str) -> str:
-        """Mask text from outside, such as a line of a log or the message of an error."""
+        """Mask external text, such as a log line or an error message."""
         return self._common(_in_text(self.exact(text), _hide))
 
     def broken_line(self, line: str) -> str:
-        """Mask a line whose syntax is wrong. Anything after the name of a secret may be the secret."""
+        """Mask a line with a syntax error. Everything after the name of a secret is masked, to be safe."""
         return _compiled(rf"({_NAME}\b[ :=]*).+").sub(rf"\1{MASKED}", self.text(line))
 
     def exact(self, text: str) -> str:
-        """Mask only the known secrets that nothing else resembles. JSON stays valid, and keeps its meaning."""
+        """Mask only the known secrets that cannot be mistaken for ordinary text. JSON remains valid."""
         for secret in self._known:
             if secret in text and not _COMMON.fullmatch(secret):
                 text = text.replace(secret, MASKED)
         return text
 
     def record(self, record: T) -> T:
-        """Mask settings, an argv, or a record that holds them. A setting that resembles a secret stays."""
+        """Mask settings, an argv, or a record that contains them. Values that only resemble a secret are kept."""
         return cast(T, _in_record(record, "", _hide, self.exact))
 
     def _common(self, text: str) -> str:
@@ -103,7 +103,7 @@ class Mask:
 
     @functools.cached_property
     def _known(self) -> list[str]:
-        """The secrets in each spelling, the longest first."""
+        """All spellings of the known secrets, the longest first."""
         secrets = {*_secrets_in(self._sources), *_inherited(tuple(read_original().items()))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
         return sorted(spellings, key=lambda each: (-len(each), each))
@@ -111,7 +111,7 @@ class Mask:
 
 @functools.lru_cache(maxsize=1)
 def _inherited(variables: tuple[tuple[str, str], ...]) -> tuple[str, ...]:
-    """Return the secrets of the environment. The search takes longer than reading a small history."""
+    """Return the secrets in the environment. This is cached, because it is slower than reading a small history."""
     found = _secrets_in(dict(variables))
     return tuple(each for each in found if not _COMMON.fullmatch(each) and not each.startswith("/"))
 
@@ -136,7 +136,7 @@ def _secrets_in(record: object) -> list[str]:
 
 
 def _spellings(secret: str) -> Iterator[str]:
-    """Yield a secret as it may be quoted, and the telling words of a secret command."""
+    """Yield the escaped forms of a secret. If the secret is a command, also yield its distinctive words."""
     yield from (secret, unquote(secret), quote(secret, safe="", errors="replace"), repr(secret)[1:-1])
     yield from (json.dumps(secret)[1:-1], secret.replace("'", "''"))
     words = map(_unquoted, secret.split())

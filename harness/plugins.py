@@ -1,9 +1,9 @@
 """Loads plugins from entry points or from the user's files.
 
-Built-in plugins use the same entry points as third parties, which shows that the interface is sufficient.
+Built-in plugins use the same entry points as third-party plugins, which shows that the interface is sufficient.
 
-A misspelt member of a plugin would silently leave the default of its base class in force, and that can change a
-verdict. So the loader refuses every public name that nearly matches a member of the base class.
+If a plugin misspelled a method or an attribute, the base class's default would silently apply, and that could
+change a verdict. The loader therefore rejects any public name that is very similar to a member of the base class.
 """
 
 import abc
@@ -33,7 +33,7 @@ GROUPS = {
     "acked.workloads": "workload",
     "acked.checkers": "checker",
 }
-"""The entry-point groups, and what messages call a member of each."""
+"""The entry-point groups, each with the noun that messages use for its plugins."""
 
 BUILTINS = {
     "known_issues": "nodes.systems",
@@ -49,11 +49,11 @@ BUILTINS = {
 _PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 _SIMILAR = 0.83
-"""By difflib's measure, a name with one wrong letter in six is slightly more similar than this."""
+"""The difflib similarity that counts as a misspelling. One wrong letter in six scores slightly above this."""
 
 
 class Plugin(abc.ABC):
-    """The root of the base classes. A plugin must set each attribute that its base declares without a value."""
+    """The base of all plugin classes. A plugin must set each attribute that its base declares without a value."""
 
     entry_point_group: ClassVar[str]
 
@@ -62,7 +62,7 @@ P = TypeVar("P", bound=Plugin)
 
 
 def implements(plugin: object, method: Callable[..., object]) -> bool:
-    """Return whether a plugin or its class replaces an optional method, such as `System.promote`."""
+    """Return whether a plugin or its class overrides an optional method, such as `System.promote`."""
     own = getattr(plugin, method.__name__, method)
     return getattr(own, "__func__", own) is not method
 
@@ -101,7 +101,7 @@ def blame(what: str) -> Iterator[None]:
 
 
 def load(base: type[P], name: str) -> type[P]:
-    """Return the subclass of `base` that `lookup` finds. Raises UsageError for a missing or misspelt method."""
+    """Return the subclass of `base` that `lookup` finds. Raises UsageError for a missing or misspelled method."""
     found, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(found, type) and issubclass(found, base)):
         raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
@@ -113,11 +113,11 @@ def load(base: type[P], name: str) -> type[P]:
 def make(base: type[P], name: str, *arguments: object) -> P:
     """Load a plugin's class and call it with the arguments.
 
-    Raises UsageError for a missing or misspelt member, SettingError if the class refuses its options, and
+    Raises UsageError for a missing or misspelled member, SettingError if the class rejects its options, and
     PluginError for any other exception.
     """
     maker, kind = load(base, name), f"{GROUPS[base.entry_point_group]} {name}"
-    with blame(f"{kind} can't be made"):
+    with blame(f"{kind} cannot be created"):
         made = maker(*arguments)
         if mistake := _mistake_in_attributes(made):
             raise UsageError(f"{kind} {mistake}")
@@ -133,7 +133,7 @@ def require_methods(made: object, protocol: type) -> None:
 
 
 def lookup(group: str, name: str) -> Any:
-    """Return whatever is called `name` in a group, such as a function.
+    """Return the object called `name` in an entry-point group, without checking its type.
 
     `name` is the name of an entry point, or `path/to/file.py:Name`. Such a file may import modules from its own
     directory. Raises UsageError if the plugin is unknown, and PluginError if importing the file fails.
@@ -154,7 +154,7 @@ def import_builtin(name: str) -> Any:
 
 
 def load_installed(base: type[P], name: str) -> type[P]:
-    """Return an installed plugin, or `base` if it does not load. No file is run, so anyone may name it."""
+    """Return an installed plugin, or `base` if it does not load. Paths are ignored, so `name` may be untrusted."""
     with contextlib.suppress(AckedError), blame(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
     return base
@@ -218,7 +218,7 @@ def _mistake_in_methods(cls: type) -> str | None:
 
 
 def _misfit(cls: type, name: str, ours: Callable[..., object]) -> str | None:
-    """Say how to define a method, unless Acked can call it as it calls that of the base class."""
+    """Return an error message if a method's signature is incompatible with the base class, and otherwise None."""
     theirs, awaited = getattr(cls, name), inspect.iscoroutinefunction(ours)
     parameters = inspect.signature(ours).parameters
     named = [each for each in parameters if parameters[each].kind is inspect.Parameter.KEYWORD_ONLY]
@@ -243,9 +243,8 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
         elif name in attributes and _is_method(value):
             return f"has `{name}` as a method: make it an attribute or a property"
     defined: set[str] = set()
-    for (
-        namespace
-    ) in own:  # a subclass that only adds `effect` was meant to replace the `effects` of its parent
+    # For example, a subclass that only adds `effect` was meant to override the `effects` of its parent.
+    for namespace in own:
         defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
         if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):
             return mistake
@@ -261,7 +260,7 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
 def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | None:
     """Return a message about the first name that nearly matches one of the members."""
     for name in sorted(names):
-        # A typing error hardly changes the length, whereas a helper such as `restart` adds to a member's name.
+        # A typo hardly changes the length of a name, whereas a helper such as `restart` is longer than `start`.
         candidates = [
             member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)
         ]
@@ -292,7 +291,7 @@ def _from_entry_point(group: str, name: str) -> Any:
             missing = (error.name or "").partition(".")[0] if isinstance(error, ModuleNotFoundError) else ""
             if missing and point.dist and (command := pip_command(missing, package=point.dist.name)):
                 raise UsageError(f"{GROUPS[group]} {name!r} needs {missing}: run `{command}`") from error
-            raise UsageError(f"{GROUPS[group]} {name!r} ({point.value}) can't be loaded: {error}") from error
+            raise UsageError(f"{GROUPS[group]} {name!r} ({point.value}) cannot be loaded: {error}") from error
     names = installed(group)
     listing = ", ".join(names) or "none"
     raise UsageError(f"no {GROUPS[group]} is called {name!r} (installed: {listing}){suggest(name, names)}")
@@ -323,7 +322,7 @@ def _from_file(path: Path, attribute: str) -> Any:
                 raise UsageError(
                     f"{path}: Acked's package {package} shadows {theirs.origin or package}: rename yours"
                 ) from error
-            raise PluginError(f"{path} can't be imported: {type(error).__name__}: {error}") from error
+            raise PluginError(f"{path} cannot be imported: {type(error).__name__}: {error}") from error
     try:
         return getattr(module, attribute)
     except AttributeError:

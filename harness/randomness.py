@@ -1,6 +1,6 @@
-"""Random draws whose whole state is one integer, so that an immutable value can carry its own randomness.
+"""A random number generator whose whole state is one integer, so that immutable values can contain it.
 
-The state of a generator must be cheap to copy and compare, and `random.Random` has 625 words of state. SplitMix64
+A workload generator's state must be cheap to copy and compare, but `random.Random` has 625 words. SplitMix64
 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014) has 64 bits and passes BigCrush.
 Do not use it for secrets.
 """

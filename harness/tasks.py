@@ -1,4 +1,4 @@
-"""Helpers for asyncio tasks that must not be left half done."""
+"""Helpers for running and canceling asyncio tasks without leaving work half done."""
 
 import asyncio
 import contextlib
@@ -13,7 +13,7 @@ CLOSE_S = 5.0
 """How long tasks and threads may take to end when their event loop closes."""
 
 stuck: list[object] = []
-"""What `run_and_close` has left behind. Python's own exit would wait for it."""
+"""The cleanup tasks that `run_and_close` abandoned. If there are any, a normal exit of Python would hang."""
 
 
 def run_and_close(
@@ -77,14 +77,14 @@ async def cancel_and_wait(task: "asyncio.Future[Any]") -> BaseException | None:
 
 
 def is_being_cancelled() -> bool:
-    """Return whether the current task is being cancelled. If not, a CancelledError came from a callee."""
+    """Return whether the current task is being canceled. If not, a CancelledError came from a callee."""
     task = asyncio.current_task()
     return task is None or task.cancelling() > 0
 
 
 @contextlib.contextmanager
 def refuse_stray_cancellation(what: str) -> Iterator[None]:
-    """Turn a CancelledError into a HarnessError, unless this task is really being cancelled.
+    """Convert a CancelledError to a HarnessError, unless the current task is really being canceled.
 
     Otherwise a plugin that cancels and awaits one of its own tasks would appear to cancel the run.
     """
@@ -93,4 +93,4 @@ def refuse_stray_cancellation(what: str) -> Iterator[None]:
     except asyncio.CancelledError as error:
         if is_being_cancelled():
             raise
-        raise HarnessError(f"{what} gave up by itself (CancelledError)") from error
+        raise HarnessError(f"{what} raised CancelledError although it was not canceled") from error

@@ -1,7 +1,4 @@
-"""Formats counts and untrusted text for messages and pages.
-
-Reads durations and sizes that have a unit, such as `30m` and `10G`, and writes durations.
-"""
+"""Formats counts, durations and untrusted text for display, and parses values such as `30m` or `10G`."""
 
 import difflib
 import json
@@ -17,12 +14,12 @@ _UNSEEN = re.compile(
     "[\x00-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"
     "\ud800-\udfff\U000e0000-\U000e007f]"
 )
-"""Characters that a terminal or browser does not show: controls, direction marks and zero-width marks."""
+"""Characters that terminals and browsers hide: control characters, direction marks and zero-width marks."""
 
 _PADDING = re.compile(r"(\W|_)\1{7,}")
 
 _NAME = re.compile(r"(?!(?:nil|none|true|false|nan|inf)\Z)[^\W\d][\w./:-]*", re.IGNORECASE)
-"""A text that looks like no other kind of value."""
+"""Matches a string that needs no quotes, because it cannot be mistaken for a number or another type of value."""
 
 
 def plural(count: int, noun: str) -> str:
@@ -41,7 +38,7 @@ def lost_of(lost: int, acknowledged: int) -> str:
 
 
 def first_few(texts: Sequence[object], most: int) -> str:
-    """Return the first texts, and the number of the others: "a, b and 3 more"."""
+    """Join the first `most` texts and count the rest, as in "a, b and 3 more"."""
     return ", ".join(map(str, texts[:most])) + (f" and {len(texts) - most} more" if len(texts) > most else "")
 
 
@@ -53,7 +50,7 @@ def suggest(wrong: str, allowed: Iterable[str]) -> str:
 
 
 def quoted(text: str) -> str:
-    """Return a client's text in quotes, so that "17" differs from 17. A plain name needs none."""
+    """Return a string in quotes, so that "17" differs from 17. A plain name is returned without quotes."""
     return str(text) if _NAME.fullmatch(text) else f'"{text}"'
 
 

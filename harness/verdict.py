@@ -1,11 +1,11 @@
-"""The four verdicts and the one rule by which they merge."""
+"""The four verdicts, the rule for combining them, and the exit codes that correspond to them."""
 
 import enum
 from collections.abc import Iterable
 
 
 class Verdict(enum.StrEnum):
-    """What a check, a test case or a whole run concludes."""
+    """The outcome of a check, a test case or a whole run."""
 
     PASSED = "passed"
     INCONCLUSIVE = "inconclusive"
@@ -18,7 +18,7 @@ NOT_APPLICABLE = "not applicable"
 
 
 class FailOn(enum.StrEnum):
-    """The mildest outcome of many runs that fails a command. Every graver outcome fails it too."""
+    """The values of `--fail-on`: the least severe outcome that makes a command with many runs fail."""
 
     FAILED = "failed"
     ERROR = "error"
@@ -26,9 +26,10 @@ class FailOn(enum.StrEnum):
     FLAKY = "flaky"
 
     def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_passed: bool) -> "ExitCode":
-        """Return the exit code of a merged verdict. `flaky` says that a run passed only at its retry.
+        """Return the exit code for the combined verdict. `flaky` means that a run passed only when it was retried.
 
-        A mild outcome is forgiven only if some test case passed. Otherwise a job that tested nothing would pass.
+        An outcome below the threshold is ignored only if some test case passed. Otherwise a job that tested
+        nothing would succeed.
         """
         if self is FailOn.FLAKY:
             verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict
@@ -61,7 +62,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 def exit_code(verdict: Verdict, *, interrupted: bool = False) -> ExitCode:
-    """Return the exit code of a verdict. An interrupt outranks every verdict except a violation."""
+    """Return the exit code of a verdict. An interrupt takes precedence over every verdict except `failed`."""
     if interrupted and verdict is not Verdict.FAILED:
         return ExitCode.INTERRUPTED
     return ExitCode[verdict.name]

@@ -1,4 +1,4 @@
-"""What all tests share: which of them run, under which conditions, and that nothing is skipped unnoticed."""
+"""Selects the tests for each make target, prepares their environment, and fails on unexpected skips."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""Which tests run, which examples they draw, and the guard against skips that nobody notices."""
+"""Which tests run, which examples they generate, and the check for unexpected skips."""
 
 import re
 import sys

@@ -1,4 +1,4 @@
-"""Whatever a file holds, a reader returns or says in one line what is wrong: no traceback.
+"""Whatever a file contains, reading it either succeeds or raises a one-line error, never a traceback.
 
 `make test-long` tries 500 files of each kind, where each may take 5 CPU-s and 500 MB.
 """
@@ -55,7 +55,7 @@ fuzz_pages = functools.partial(fuzz, short=4, long=INPUTS // 20)
 
 
 class TooLongError(BaseException):
-    """An input took more time than any may."""
+    """An input exceeded the time limit."""
 
 
 def _too_long(*_: object) -> None:
@@ -98,7 +98,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     "name", ["history.jsonl", "injections.jsonl", "evidence/n1.jsonl", "course.json", "scenario.json"]
 )
-def test_a_tampered_run_directory_is_judged_or_refused_in_one_line(
+def test_a_tampered_run_directory_is_checked_or_refused_in_one_line(
     name: str, recorded: Path, tmp_path: Path
 ) -> None:
     directory = tmp_path / "run"

@@ -1,4 +1,4 @@
-"""Imports point down: the directories' names say who may know whom; and only the command line prints."""
+"""Each package imports only from its own layer and lower layers, and only the command line prints."""
 
 import ast
 import functools
@@ -29,7 +29,7 @@ PEERS = {"verify", "fuzz", "nightly"}
 """These packages may not import each other. What two of them share belongs in `batch` or `scenario`."""
 
 FOR_PLUGINS = ("api", "history", "root files")
-"""What machines, systems, faults and checkers may know of `harness`."""
+"""What machines, systems, faults and checkers may import from `harness`."""
 
 
 @functools.cache

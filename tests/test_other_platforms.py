@@ -1,4 +1,4 @@
-"""Where Acked can't run, `make` and `acked` say so in one line."""
+"""On an unsupported platform, `make` and `acked` print a one-line error."""
 
 import os
 import subprocess

@@ -19,7 +19,7 @@ NODES = [
 ]
 
 
-def test_only_the_defaults_name_a_system_or_a_kind_of_machines() -> None:
+def test_only_the_defaults_name_a_system_or_a_backend() -> None:
     found = {
         (path, node.value) for path, node in NODES if isinstance(node, ast.Constant) and node.value in NAMES
     }
@@ -32,7 +32,7 @@ def test_the_harness_never_compares_a_name_with_a_default() -> None:
     assert [each for each in comparisons if re.search(rf"\b({'|'.join(DEFAULTS)})\b", each)] == []
 
 
-def test_no_template_names_a_system_or_machines_and_the_harness_ships_no_scenario() -> None:
+def test_no_template_names_a_system_or_backend_and_the_harness_ships_no_scenario() -> None:
     quoted = re.compile(rf"""{{[{{%][^}}]*["']({"|".join(NAMES)})["']""")
     assert [path.name for path in (ROOT / "harness").rglob("*.html") if quoted.search(path.read_text())] == []
     assert list((ROOT / "harness").rglob("*.yaml")) == []

@@ -18,7 +18,7 @@ OF_THE_ENGINE = {"OfInjection", "Observer", "OptionField", "OptionSurvey", "Prog
 """The classes in `harness/api` that no plugin makes or receives by name."""
 
 INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}
-"""The modules of `nodes/systems` that fetch the servers of Acked's catalogue, or copy Acked's own."""
+"""The modules of `nodes/systems` that fetch the servers of Acked's catalog, or copy Acked's own."""
 
 OURS = r"((?:harness|nodes|checkers|faults)\b[\w.]*)"
 IMPORT = re.compile(rf"^\s*(?:from {OURS} import (\([^)]*|[\w, ]+)|import {OURS})", re.MULTILINE)
@@ -60,7 +60,7 @@ def names_from_the_harness(source: str) -> set[str]:
     return ours - {"harness.api", "servers"}
 
 
-def test_our_adapters_use_only_the_names_on_the_page_for_strangers() -> None:
+def test_our_adapters_use_only_the_names_in_the_adapter_reference() -> None:
     assert names_from_the_harness("from harness import host; api.system.set_up") == {"harness.host", "system"}
     patterns = ("nodes/systems/**/*.py", "tests/system/examples/*/*.py", "harness/**/*.py.in")
     for path in (path for each in patterns for path in ROOT.glob(each) if path.name not in INSTALLERS):

@@ -1,4 +1,4 @@
-"""A system repeats its secrets in errors and logs. Nothing that is made to be handed on shows them."""
+"""Secrets that a system prints in errors and logs never appear in files that users may share."""
 
 import json
 import re

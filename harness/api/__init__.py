@@ -2,9 +2,9 @@
 
     from harness.api import Machine, NodeError, Reply
 
-Other packages should import from here only, because the modules behind these names may move. The functions that
-limit and pace a generator are in `generators`, and the helpers for real servers in `servers`.
-`docs/reference/adapter-api.md` has the part that an adapter needs.
+Plugins should import only from this package, because the modules inside it may move. To test a new database,
+subclass `System`; `docs/reference/adapter-api.md` describes what such an adapter needs. The module `generator`
+has functions that limit and pace a workload, and the module `servers` has helpers for real database servers.
 """
 
 from harness.api import generator, servers, sharing

@@ -1,8 +1,8 @@
-"""The base class of the backends, such as `local` and `ssh`.
+"""The base class of backends, which provide the machines that a cluster runs on.
 
-The user's own hosts, and how to log in to them.
-
-These records hold no secrets. Passwords come from the environment (see `docs/how-to/use-your-hosts.md`).
+Examples are `local`, `sim` and `ssh`. The records `Host` and `Hosts` describe the user's own hosts for a backend
+that logs in to them. They contain no secrets, because passwords come from the environment (see
+`docs/how-to/use-your-hosts.md`).
 """
 
 from abc import abstractmethod
@@ -19,22 +19,22 @@ from harness.plugins import Plugin
 
 
 class Host(Struct, frozen=True, kw_only=True):
-    """One host. An empty field takes its value from ssh_config or from the usual default.
-
-    `host` is a name, an ssh_config alias or an IP address. `address` is the IP address on the cluster's network.
-    Acked keeps all its files in `directory`. With `sudo`, the agent runs as root. `device` is a block device that
-    Acked may overwrite and break. Only code that created the host can set it, and a file of hosts can't.
-    """
+    """One of the user's hosts. An empty field takes its value from ssh_config or from the usual default."""
 
     host: str
+    """A host name, an ssh_config alias or an IP address."""
     user: str = ""
     port: int = 0
     identity: str = ""
     address: str = ""
+    """The host's IP address on the cluster's network."""
     directory: str = ""
+    """The directory in which Acked keeps all its files on the host."""
     python: str = "python3"
     sudo: bool = False
+    """Whether Acked's agent runs as root."""
     device: str = ""
+    """A block device that Acked may overwrite. Only code that created the host can set it; a hosts file cannot."""
 
     @property
     def destination(self) -> str:
@@ -45,52 +45,53 @@ class Host(Struct, frozen=True, kw_only=True):
 
 
 class Hosts(Struct, frozen=True, kw_only=True):
-    """The hosts of a cluster in node order, and their common settings.
-
-    `known_hosts` is a file of host keys that is used in addition to OpenSSH's files, and defaults to Acked's own
-    file. `accept_new` adds unknown hosts to it. `ssh_config` replaces OpenSSH's configuration. Machines answer
-    probes on `probe_port`. A machine heals itself after `patience_s` without contact to the harness.
-    """
+    """The hosts of a cluster in node order, and their common settings."""
 
     hosts: tuple[Host, ...]
     known_hosts: str = ""
+    """A file of host keys that is used in addition to OpenSSH's files. The default is Acked's own file."""
     accept_new: bool = False
+    """Whether the keys of unknown hosts are accepted and added to `known_hosts`."""
     ssh_config: str = ""
+    """A file that replaces OpenSSH's configuration."""
     probe_port: int = 7399
+    """The port on which the machines answer reachability probes."""
     patience_s: float = 60.0
+    """A machine heals its own faults after this many seconds without contact with the harness."""
 
 
 class Backend(Plugin):
-    """Makes the cluster of each run. Acked calls the class without arguments."""
+    """Creates the cluster for each run. Acked calls the constructor without arguments."""
 
     entry_point_group = "acked.backends"
 
     no_shell: str = ""
-    """On the class, if the nodes are only addresses of the user's servers: why a system can't run a program."""
+    """Why no program can run on the nodes, if they are only addresses of existing servers. Set it on the class."""
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:
-        """Return a cluster that is not up yet."""
+        """Return a cluster that has not been started yet."""
 
     @property
     def patience_s(self) -> float:
-        """The extra time that slow machines get for the start, each injection, each heal and the recovery.
+        """The extra seconds that slow machines get for startup, each injection, each heal and the recovery.
 
-        The scenario's time stands still during each injection and each heal, so its steps keep their order.
+        The scenario's clock is paused during each injection and each heal, so that the steps keep their order.
         """
         return 0.0
 
     def enter(self) -> None:
-        """Prepare this process, once, before it starts any thread or event loop.
+        """Prepare the current process. This is called once, before any thread or event loop starts.
 
-        May continue in a child process while the caller becomes its supervisor and exits with its status.
+        The method may fork and return in the child. The parent then supervises the child and exits with its
+        status.
         """
 
     def refuse_directory(self, directory: Path) -> None:
-        """Raise UsageError for a directory that the machines can't see. The directory may not exist yet."""
+        """Raise UsageError if the machines cannot access a directory. The directory may not exist yet."""
 
     def probe_host(self, directory: Path) -> Sequence[Check]:
-        """Check this host, for `acked doctor` and before a batch. The empty `directory` lies beside the runs."""
+        """Check this host, for `acked doctor` and before a batch. `directory` is empty and is next to the runs."""
         return ()
 
     def default_matrix(self) -> DefaultMatrix | None:
@@ -98,20 +99,20 @@ class Backend(Plugin):
         return None
 
     def provision(self, nodes: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
-        """Make and reserve machines that the runs of a command share, one run at a time. Raises an AckedError.
+        """Create and reserve machines that the runs of a command use in turn. Raises an AckedError on failure.
 
-        At the end, remove those that this call made. `say` receives lines for the user.
+        When the context exits, remove the machines that this call created. `say` prints a line for the user.
         """
         return nullcontext()
 
     def new_event_loop(self) -> AbstractEventLoop:
-        """Return the loop on which the seed determines the whole run. Only a simulator has this."""
+        """Return an event loop on which the seed determines the whole run. Only a simulator implements this."""
         raise NotImplementedError
 
     def on_hosts(self, hosts: Hosts) -> "Backend":
-        """Bind a backend that runs on the user's hosts to them. A cluster of n nodes uses the first n hosts."""
+        """Return a backend that runs on these hosts. A cluster of n nodes uses the first n hosts."""
         raise NotImplementedError
 
     async def clean_up(self) -> Mapping[str, str]:
-        """Remove the leftovers of any run from the hosts. Return an error for each host, empty on success."""
+        """Remove what earlier runs left on the hosts. Return an error message for each host, or "" on success."""
         raise NotImplementedError

@@ -1,8 +1,8 @@
-"""Optional capabilities of a machine: control of its processes, its power and its clocks.
+"""Optional capabilities of machines and networks, which faults use to do their work.
 
-Optional capabilities of a machine's disk.
-
-Optional capabilities of a cluster's network. A `Link` is one direction, and counts never include probes.
+Each capability is a protocol. A machine may offer control of its processes, power, clocks and disk, and a cluster
+may offer control of its network. Methods that take a `key` use it to keep overlapping faults apart. A `Link` is
+one direction of traffic. Packet counts never include Acked's reachability probes.
 """
 
 import enum
@@ -25,12 +25,12 @@ class Killable(Protocol):
 
 @runtime_checkable
 class NamedProcesses(Protocol):
-    """Can find and kill some of the system's processes on the machine, and leave the others running."""
+    """A machine on which some of the system's processes can be killed while the others keep running."""
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
-        """Return the id of the process that was started as `name`, or of those with `name` in their command line.
+        """Return the ids of the processes that were started as `name`, or that have `name` in their command line.
 
-        With `kill`, send them SIGKILL and return when they are gone.
+        With `kill`, also send them SIGKILL and wait until they have exited.
         """
 
 
@@ -39,30 +39,30 @@ class Pausable(Protocol):
     """A machine on which the system's processes can be stopped and resumed."""
 
     async def pause(self) -> None:
-        """Stop all processes; returns once none of them can run."""
+        """Stop all processes, and return when none of them can run."""
 
     async def resume(self) -> None:
         """Resume all processes."""
 
     async def stopped(self) -> bool:
-        """Return whether the kernel shows at least one process, and all processes as stopped."""
+        """Return whether at least one process exists and the kernel shows all processes as stopped."""
 
 
 class Point(enum.StrEnum):
-    """An externally visible step of a process on the way to an acknowledgement."""
+    """A crash point: an externally visible step that a process takes before it acknowledges a write."""
 
     WRITE = "write"
-    """Before it writes to a file."""
+    """Before the process writes to a file."""
     FLUSH = "flush"
     """Before a flush begins."""
     FLUSHED = "flushed"
-    """After a flush is done, before the process knows."""
+    """After a flush has finished, but before the call returns to the process."""
     SEND = "send"
-    """Before it sends something to another node."""
+    """Before the process sends data to another node."""
     REPLY = "reply"
-    """Before it answers a client."""
+    """Before the process answers a client."""
     ANY = "any"
-    """Before any of these."""
+    """At any of the other points."""
 
 
 @runtime_checkable
@@ -72,14 +72,14 @@ class CrashPoints(Protocol):
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
         """Kill all processes when one of them reaches `point` for the `count`th time from now.
 
-        With `power`, cut the power instead. Returns the ids of the killed processes, or none if no process
-        reached the point `within_s`.
+        With `power`, cut the power instead. Returns the ids of the killed processes. The result is empty if no
+        process reached the point within `within_s` seconds.
         """
 
 
 @runtime_checkable
 class PowerControl(Protocol):
-    """A machine that can lose power. Its processes die, its network goes silent, and unflushed data is lost."""
+    """A machine that can lose power, which kills its processes, disconnects it and discards unflushed data."""
 
     async def cut_power(self) -> None:
         """Cut the power, and return when nothing runs on the machine."""
@@ -103,9 +103,9 @@ class Clocks(Protocol):
     """A machine whose clocks can be changed independently."""
 
     async def set_drift(self, key: str, ppm: int) -> None:
-        """Speed up all clocks by `ppm`, which may be negative.
+        """Speed up all clocks by `ppm` parts per million. A negative value slows them down.
 
-        The drifts of all keys add up, and 0 removes one.
+        The drifts of all keys add up. A value of 0 removes the drift of `key`.
         """
 
     async def jump_clock(self, by_ns: int) -> None:
@@ -120,7 +120,7 @@ class WipeableDisk(Protocol):
     """A machine that can lose its disk permanently."""
 
     async def wipe(self) -> None:
-        """Kill every process and replace the disk with a blank one. Call it again after an error."""
+        """Kill every process and replace the disk with a blank one. The call may be repeated after an error."""
 
     async def disk_identity(self) -> str:
         """Return a value that changes with each wipe, such as the UUID of the file system."""
@@ -136,7 +136,7 @@ class SealedDisk(Protocol):
 
 
 class DiskFault(enum.StrEnum):
-    """What can be wrong with a disk."""
+    """The faults that a disk can have. `amount` is the argument of `FaultyDisk.break_disk`."""
 
     LYING_FLUSH = "lying flush"
     """Flushes succeed but make nothing durable. The data becomes durable when the fault ends."""
@@ -147,21 +147,20 @@ class DiskFault(enum.StrEnum):
     SLOW = "slow"
     """Each flush takes `amount` nanoseconds longer. Its data is not durable before it ends."""
     VOLATILE = "write cache"
-    """A power cut also loses the direct writes since the disk's last flush. Only a power cut may end this."""
+    """A power cut also discards direct writes made since the last flush. Only a power cut may end this fault."""
 
 
 class DiskProbe(Struct, frozen=True, kw_only=True):
-    """The result of writing and flushing a small file.
-
-    `full` means that the file did not fit, so the probe made a write that needs no space. `error` describes any
-    other failure. `took_ns` is the duration of the flush. `durable` means that the data would survive a power
-    cut.
-    """
+    """The result of writing and flushing a small file."""
 
     error: str = ""
+    """The error message, unless the only problem was a full disk."""
     full: bool = False
+    """The file did not fit, so the probe made a write that needs no space instead."""
     took_ns: int
+    """The duration of the flush."""
     durable: bool
+    """The data would survive a power cut."""
 
 
 @runtime_checkable
@@ -175,9 +174,9 @@ class FaultyDisk(Protocol):
         """Start a fault under the name `key`. Several faults can be active at once."""
 
     async def mend_disk(self, key: str) -> bool:
-        """End the fault of a key, and return whether no other key has the same fault. Safe to call twice.
+        """End the fault of `key`. Return True unless another key has the same fault. Safe to call twice.
 
-        A one-time fault that has not struck yet is cancelled. Damage that was already done remains.
+        A one-time fault that has not taken effect yet is canceled. Damage that was already done remains.
         """
 
     async def disk_bites(self) -> Mapping[DiskFault, int]:
@@ -186,25 +185,26 @@ class FaultyDisk(Protocol):
     async def probe_disk(self) -> DiskProbe:
         """Write, flush and remove a file. The probe does not trigger one-time faults.
 
-        Raises NodeError if the machine has no power, or loses it meanwhile.
+        Raises NodeError if the machine has no power, or loses power during the probe.
         """
 
 
 @runtime_checkable
 class StallsFlushes(Protocol):
-    """A machine whose disk can keep all flushes from finishing, unless `Cluster.missing` names this.
+    """A machine whose disk can keep all flushes from finishing, unless `Cluster.missing` lists this capability.
 
-    The machine ends a stall early for what can't wait. A process that is in a flush can't be killed, for example.
+    The machine ends a stall early if another action requires it. For example, a process cannot be killed while it
+    waits for a flush.
     """
 
     async def stall_flushes(self, key: str) -> None:
         """Begin a stall under the name `key`, unless another fault prevents it. Stalls may overlap."""
 
     async def flushes_stalled(self, key: str) -> Stall:
-        """Return how long a stall has lasted. Raises NodeError if a flush of the harness passes it."""
+        """Return how long a stall has lasted. Raises NodeError if a test flush finishes despite the stall."""
 
     async def release_flushes(self, key: str) -> bool:
-        """End a stall. Return False if another remains, and else True once flushes finish. Safe to call twice."""
+        """End a stall. Return False if another remains, or True once flushes finish again. Safe to call twice."""
 
 
 @runtime_checkable
@@ -215,9 +215,9 @@ class RepairableDisk(Protocol):
         """Return whether a disk error may have left the file system unusable."""
 
     async def repair_disk(self) -> str:
-        """Kill all processes, unmount the file system, check it and mount it again. Return what the check said.
+        """Kill all processes, then unmount, check and remount the file system. Return the output of the check.
 
-        Data that can't be written any more is lost. Call it again after an error.
+        Data that can no longer be written is discarded. The call may be repeated after an error.
         """
 
 
@@ -231,7 +231,7 @@ class CountsUse(Protocol):
 
 @runtime_checkable
 class RottingDisk(Protocol):
-    """A machine on whose disk bits can flip."""
+    """A machine that can flip bits on its disk, to imitate bit rot."""
 
     async def rot(self, bits: int) -> int:
         """Flip random bits of durable data, and return how many flips are visible in files.
@@ -244,7 +244,8 @@ class RottingDisk(Protocol):
 class WriteCache(Protocol):
     """A machine that puts an empty cache in front of its disk for `DiskFault.VOLATILE`.
 
-    Other disks know their unflushed writes at all times. If `Cluster.missing` names this, no cache is available.
+    Other disks track their unflushed writes at all times, and need no such cache. If `Cluster.missing` lists this
+    capability, no cache is available.
     """
 
     @property
@@ -257,10 +258,10 @@ class Switch(Protocol):
     """A network that can drop all traffic on a link, outside the machines."""
 
     async def cut(self, key: str, links: Collection[Link]) -> None:
-        """Drop all packets on `links`, of every protocol, under the name `key`; cuts add up."""
+        """Drop all packets on `links`, of every protocol, under the name `key`. The links of all keys add up."""
 
     async def mend(self, key: str) -> None:
-        """Remove what `cut` added under `key`; links that another key cuts stay cut."""
+        """Undo the `cut` of `key`. Links that another key has cut remain blocked."""
 
     async def dropped(self) -> Mapping[Link, int]:
         """Return the number of dropped packets for each link that is currently cut."""
@@ -313,10 +314,10 @@ class Cloggable(Protocol):
         """Hold back all packets on `links`, under the name `key`."""
 
     async def unclog(self, key: str) -> None:
-        """Release, in order, the packets that no other key holds. Safe to call twice."""
+        """Deliver the delayed packets in order, except on links that another key clogs. Safe to call twice."""
 
     async def held(self) -> Mapping[Link, int]:
-        """Return the number of held packets for each link that is currently clogged."""
+        """Return the number of delayed packets for each link that is currently clogged."""
 
 
 @runtime_checkable
@@ -324,7 +325,7 @@ class ResetsConnections(Protocol):
     """A network that can reset connections, like a firewall that has lost its state."""
 
     async def connections(self, one: str, other: str) -> Collection[int]:
-        """Return the ids of the open connections between two places. An id is never reused."""
+        """Return the ids of the open connections between two machines, or CLIENTS. An id is never reused."""
 
     async def reset(self, one: str, other: str) -> None:
-        """Reset all connections between two places. Both ends notice, and data in flight is lost."""
+        """Reset all connections between `one` and `other`. Both ends notice, and data in flight is discarded."""

@@ -1,13 +1,12 @@
-"""The interface of checkers. A checker is a pure function from a recorded run to a verdict and its reasons.
+"""The base class of checkers, and the records that they receive and return.
 
-What a checker knows about the cause of its findings. The judge folds findings by their diagnoses.
+A checker is a pure function from a `RecordedRun` to a `CheckResult`, which contains a verdict and findings. A
+finding may have a `Diagnosis`, by which the analysis groups findings with the same cause. An `Expectation` checks
+one entry of a scenario's `expect`, in addition to the usual checks.
 
-Expectations: what a scenario's `expect` requires beyond the usual checks.
-
-Judges a run in which a fault declares no effects.
-
-Such a fault may have done anything, so the run is judged twice: once as if the fault had no effect, and once as
-if it had every effect. A violation that appears both times stands. Any other violation becomes inconclusive.
+A fault that declares no effects may have done anything. `apply_undeclared_faults` therefore checks such a run
+twice: once as if the fault had no effect, and once as if it had every effect. A violation that appears both times
+is reported. Any other violation becomes inconclusive.
 """
 
 from abc import abstractmethod
@@ -32,48 +31,50 @@ from harness.verdict import NOT_APPLICABLE, Verdict, merge
 
 
 class ExplanationStep(Struct, frozen=True):
-    """One step of a short explanation. `at_ns` is None if the step has no time, or if its text includes the time.
-
-    The guarantee broke at the `decisive` step. Only a step that tells one defect from another has a `kind`: a few
-    words joined by hyphens, without node names, keys or times. The kinds of an explanation are its *shape*.
-    """
+    """One step in the short explanation of a finding."""
 
     at_ns: Whole | None
+    """The time of the step. None if the step has no time, or if `text` includes the time."""
     text: str
     kind: str = ""
+    """A few words joined by hyphens, without node names, keys or times. Set it only for a step that distinguishes
+    one defect from another. The kinds of all steps together are the *shape* of the explanation."""
     decisive: bool = False
+    """The guarantee was violated at this step."""
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """What broke and why. All findings of a checker with the same clause and shape may share one diagnosis."""
+    """Which rule was violated, and why. A checker's findings with the same clause and shape may share one."""
 
     clause: str
-    """The rule that was broken, in a few words joined by hyphens."""
+    """The violated rule, in a few words joined by hyphens."""
     title: str
-    """A headline for all these findings."""
+    """A headline for all findings that have this diagnosis."""
     sentence: str = ""
     """The cause, as far as the evidence shows it."""
     steps: tuple[ExplanationStep, ...] = ()
     injections: tuple[int, ...] = ()
     operations: Sequence[int] = ()
-    """The ids of the operations that went wrong. The steps are about the first."""
+    """The ids of the affected operations. The `steps` describe the first of them."""
     lost: bool = False
     """Whether the `operations` are acknowledged writes that were lost."""
     lost_ns: int | None = None
-    """When the loss of the first write became certain. That may be long after the guarantee broke."""
+    """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     follows: tuple[str, ...] = ()
-    """The causes that would explain these findings, each as "checker", "checker/clause" or a whole key."""
+    """Other causes that would explain these findings, each as "checker", "checker/clause" or a full cause key."""
     through: Sequence[Sequence[int]] = ()
-    """The evidence for `follows`: each group of ids must contain one of the `operations` of such a cause.
+    """Groups of operation ids that link these findings to a cause in `follows`.
 
-    A checker that has proved the connection itself leaves this empty.
+    The link is accepted only if each group contains one of the `operations` of that cause. A checker that has
+    established the link itself leaves this field empty.
     """
     consequence: tuple[int, str, str] | None = None
-    """Replaces the title under another cause: a count, and what follows it in the singular and the plural."""
+    """The text that replaces `title` when these findings are listed under another cause: a count, followed by
+    the singular and the plural form of the text after the count."""
 
 
 def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
-    """Return the step at which the guarantee broke."""
+    """Return the step at which the guarantee was violated."""
     return ExplanationStep(at_ns, text, kind, decisive=True)
 
 
@@ -86,7 +87,7 @@ T = TypeVar("T")
 
 
 class Limits(Struct, frozen=True, kw_only=True):
-    """The time for each search in a run, and the memory for all checks together.
+    """The time limit for each search that a checker performs, and the memory limit for all checks together.
 
     A check that exceeds a limit is inconclusive. By default the checks may use the machine's free memory.
     """
@@ -103,36 +104,37 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     workload: Workload
     injections: Sequence[Injection]
     events: Sequence[NodeEvent]
-    """The nodes' reports, by time. Empty unless the system `reports`."""
+    """The node events, in time order. Empty unless `reports` is true."""
     reports: bool
-    """The system reports, and all its reports were recorded."""
+    """The system reports node events, and all of them were recorded."""
     final_primary: str | None
-    """The primary after the last heal, whose final state counts as the surviving history.
+    """The primary after the last heal. A write has survived if it is in the final state of this node.
 
     None if there was no primary, or if another node took over during the final reads.
     """
     recovered: bool | None
-    """A write was acknowledged within `recovery_s` after the last heal. None if recovery was cut short."""
+    """A write was acknowledged within `recovery_s` after the last heal. None if recovery was interrupted."""
     settled: bool | None
-    """After recovery, all nodes had applied the same entries. None without offsets, or while nodes catch up."""
+    """All nodes had applied the same entries after recovery. None if offsets are unknown or a node was still
+    catching up."""
     stopped_ns: int
-    """When the clients stopped, or `final_cut_ns` if that is later. The final reads follow."""
+    """When the clients stopped, or `final_cut_ns` if that is later. The final reads begin after this time."""
     final_cut_ns: int = 0
-    """When the final power cut kept all nodes down, or 0. The fields on recovery describe what followed it."""
+    """When all nodes were down in the final power cut, or 0. The recovery fields describe the time afterwards."""
     cut_short: bool = False
-    """An interrupt or an error stopped the clients, so faults may have ended early or never struck."""
+    """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
     statuses: Sequence[StatusSample] = ()
-    """Samples of the nodes' roles, by time. Empty in a simulation, and if the system `reports`."""
+    """Samples of the nodes' roles, in time order. Empty in a simulation, and if the system reports node events."""
     first_primary: str | None = None
     """The primary when the clients started, if known."""
     last_primary: str | None = None
     """The primary when the clients had stopped and a fault still kept a node down, if known."""
     protected: bool | None = None
-    """After recovery, a write was acknowledged that was not degraded. None if that was not tried."""
+    """After recovery, the system acknowledged a write that was not degraded. None if this was not tested."""
     recovery_s: float = 20.0
     recovery_expected: bool = True
     counted: tuple[str, ...] = ()
-    """The nodes that said, when recovery timed out, that elections count their logs."""
+    """The nodes whose `NodeStatus.counts` was true when recovery timed out."""
     stalled_primary: str | None = None
     """The primary that acknowledged no write during recovery, although it and enough replicas answered."""
     catching_up: Mapping[str, int | None] = {}
@@ -142,7 +144,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    """The system's processes that ended without a fault."""
+    """The system's processes that exited although no fault ended them."""
     strangers: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False
@@ -150,9 +152,9 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     shortest_timeout_s: float = 0.0
     """The shortest of the system's timeouts."""
     impossible: Mapping[Effect, str] = {}
-    """The effects of the steps that were left out, each with the reason why these machines can't cause it."""
+    """The effects of the steps that were skipped, each with the reason why the backend cannot cause it."""
     guarantee: Guarantee | None = None
-    """With a guarantee, the contract excuses no loss."""
+    """The scenario's additional guarantee. If there is one, no loss is permitted, whatever the contract says."""
     limits: Limits = Limits()
 
     def derived(self, make: "Callable[[RecordedRun], T]") -> T:
@@ -168,14 +170,14 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def rescue(self) -> Injection | None:
-        """The runbook's promotion at the end of the run, or None if no operator was needed."""
+        """The promotion that the operator performed at the end of the run, or None if none was needed."""
         return next(
             (each for each in self.injections if each.compared and each.from_ns >= self.final_cut_ns), None
         )
 
     @property
     def left_down(self) -> bool:
-        """Whether the system stayed down as the scenario expects, so that there is no final state to judge."""
+        """Whether the system stayed down as the scenario expects, so that there is no final state to check."""
         return self.recovered is False and not self.recovery_expected
 
 
@@ -186,32 +188,31 @@ class Finding(Struct, frozen=True, kw_only=True):
     title: str
     lines: tuple[str, ...] = ()
     diagnosis: Diagnosis | UnsetType = UNSET
-    """What the checker knows about the cause. The judge turns diagnoses into causes, and does not save them."""
+    """What the checker knows about the cause. The analysis converts it to a `RootCause` and does not save it."""
 
 
 class CheckResult(Struct, frozen=True, kw_only=True):
-    """A checker's conclusion.
-
-    `statistics` are named numbers for tables, with times in seconds (`…_s`). `anomalies` uses the names from the
-    literature. `applies` is False if the checker found nothing to judge, and then the summary says why.
-    """
+    """The result of one checker for one run."""
 
     checker: str
     verdict: Verdict
     summary: str
     findings: tuple[Finding, ...] = ()
     statistics: Mapping[str, Any] = {}
+    """Named numbers for tables. Times are in seconds, and their names end in `_s`."""
     anomalies: tuple[str, ...] = ()
+    """The anomalies that were found, by their names in the literature."""
     applies: bool = True
+    """False if the checker found nothing to check. `summary` then gives the reason."""
 
     @property
     def outcome(self) -> str:
-        """The word to show: the verdict, or "not applicable" for a pass that judged nothing."""
+        """The text to display: the verdict, or "not applicable" if there was nothing to check."""
         return NOT_APPLICABLE if self.verdict is Verdict.PASSED and not self.applies else self.verdict
 
 
 def violation(title: str, *lines: str, diagnosis: Diagnosis | UnsetType = UNSET) -> Finding:
-    """Return a finding that proves a broken guarantee."""
+    """Return a finding that reports a violation of a guarantee."""
     return Finding(verdict=Verdict.FAILED, title=title, lines=lines, diagnosis=diagnosis)
 
 
@@ -226,7 +227,7 @@ def inconclusive_result(checker: str, why: str) -> CheckResult:
 
 
 def not_applicable(checker: str, why: str) -> CheckResult:
-    """Return the result of a checker that does not apply. It neither accuses nor proves anything."""
+    """Return the result of a checker that does not apply. It reports no violation and confirms nothing."""
     return CheckResult(
         checker=checker, verdict=Verdict.PASSED, summary=f"not applicable: {why}", applies=False
     )
@@ -240,7 +241,7 @@ def result_of(checker: str, summary: str, findings: Iterable[Finding] = (), **fi
 
 
 class Checker(Plugin):
-    """The base class of checkers. Each checks one property."""
+    """The base class of checkers. Each checker checks one property of a recorded run."""
 
     entry_point_group = "acked.checkers"
 
@@ -248,10 +249,10 @@ class Checker(Plugin):
     """The checker's name in results."""
 
     judges_reports: bool = False
-    """A built-in checker needs only the nodes' reports, and nothing of the run's end."""
+    """For built-in checkers: the checker needs only node events, and no data from the end of the run."""
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
-        """Take the options from the user, or raise SettingError. By default there are none."""
+        """Read the user's options, or raise SettingError. By default there are no options."""
         for option in options:
             raise SettingError(option, f"{self.name} has no options")
 
@@ -260,7 +261,7 @@ class Checker(Plugin):
         """Check the run. The same run must give the same result."""
 
     def fits(self, run: RecordedRun, /) -> bool:
-        """Return whether Acked may choose the checker for this workload. By default it may."""
+        """Return whether the checker suits the run's workload, so that Acked may select it."""
         return True
 
 
@@ -268,27 +269,27 @@ Results = Sequence[CheckResult]
 
 
 class Answer(Struct, frozen=True, kw_only=True):
-    """The verdict on one expectation, a one-line observation, and the evidence."""
+    """The result of one expectation. `seen` is a one-line observation, and `lines` are the evidence."""
 
     verdict: Verdict
     seen: str
     lines: tuple[str, ...] = ()
     statistics: Mapping[str, float] = {}
     diagnosis: Diagnosis | None = None
-    """The cause, if the expectation knows more than `seen` and `lines` say."""
+    """The cause, if more is known about it than `seen` and `lines` contain."""
 
 
 @runtime_checkable
 class OfInjection(Protocol):
-    """A parsed value that refers to one injection."""
+    """The parsed value of an expectation that refers to one injection."""
 
     @property
     def injection(self) -> str:
-        """The `as` name or the fault of the injection. The scenario parser refuses an unknown name."""
+        """The injection's `as` name or the name of its fault. The scenario parser rejects an unknown name."""
 
 
 class Expectation(Struct, frozen=True, kw_only=True):
-    """Parses and judges one entry of `expect`.
+    """Parses and checks one entry of a scenario's `expect`.
 
     `read` takes the entry's name and value, and may raise SettingError. `answer` takes the result of `read`, the
     run, and the results of the checkers.
@@ -304,12 +305,12 @@ def met(seen: str, *lines: str, **statistics: float) -> Answer:
 
 
 def not_shown(seen: str, *lines: str, **statistics: float) -> Answer:
-    """Return the answer for a run that did not produce the expected situation, and so proves nothing."""
+    """Return an inconclusive answer, for a run in which the expected situation did not occur."""
     return Answer(verdict=Verdict.INCONCLUSIVE, seen=seen, lines=lines, statistics=statistics)
 
 
 def broken(seen: str, *lines: str, **statistics: float) -> Answer:
-    """Return the answer for a broken guarantee."""
+    """Return the answer for an expectation that was violated."""
     return Answer(verdict=Verdict.FAILED, seen=seen, lines=lines, statistics=statistics)
 
 
@@ -320,7 +321,7 @@ def why(run: RecordedRun) -> str | None:
 
 
 def at_worst(run: RecordedRun) -> RecordedRun:
-    """Give every effect to the faults that declare none. A fault without targets then affects all nodes."""
+    """Return the run with every effect given to the faults that declare none. No targets means all nodes."""
     silent = _undeclared(run)
     return replace(
         run,
@@ -334,21 +335,21 @@ def at_worst(run: RecordedRun) -> RecordedRun:
 
 
 def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
-    """Run a check, and make each violation inconclusive that an undeclared effect may excuse."""
+    """Run a check. A violation becomes inconclusive if a fault without declared effects might permit it."""
     result, reason = check(run), why(run)
     if reason is None or result.verdict is not Verdict.FAILED:
         return result
-    excused = check(at_worst(run))
-    blamed = {finding.title for finding in excused.findings if finding.verdict is Verdict.FAILED}
-    findings = tuple(_doubted(finding, blamed, reason) for finding in result.findings)
+    worst_case = check(at_worst(run))
+    confirmed = {finding.title for finding in worst_case.findings if finding.verdict is Verdict.FAILED}
+    findings = tuple(_downgrade_unconfirmed(finding, confirmed, reason) for finding in result.findings)
     verdict = merge((Verdict.INCONCLUSIVE, *(finding.verdict for finding in findings)))
     if verdict is Verdict.FAILED:
         return replace(result, findings=findings)
     return replace(result, verdict=verdict, findings=findings, summary=f"{result.summary}; but {reason}")
 
 
-def _doubted(finding: Finding, blamed: Collection[str], reason: str) -> Finding:
-    if finding.verdict is not Verdict.FAILED or finding.title in blamed:
+def _downgrade_unconfirmed(finding: Finding, confirmed: Collection[str], reason: str) -> Finding:
+    if finding.verdict is not Verdict.FAILED or finding.title in confirmed:
         return finding
     return inconclusive_finding(finding.title, *finding.lines, reason)
 

@@ -1,9 +1,10 @@
-"""Clients in any language: a program that reads requests and writes answers, one JSON object a line.
+"""Ready-made clients that an adapter can use.
 
-One program serves all clients of a run, so a slow start (a JVM's) is paid once. Whatever goes wrong with the
-program leaves the outcome of an operation unknown. `docs/how-to/write-an-adapter.md` describes the lines.
+`ClientProgram` lets you write the client in any language, as a program that reads requests and writes answers
+with one JSON object per line (see `docs/how-to/write-an-adapter.md`). One process serves all clients of a run, so
+a slow runtime such as a JVM starts only once. If the program fails, the outcome of its operations is unknown.
 
-A client that sends each operation to the node that takes writes, as a proxy in front of a cluster does.
+`RoutedClient` sends each operation to the node that accepts writes, like a proxy in front of the cluster.
 """
 
 import asyncio
@@ -30,7 +31,7 @@ _MALFORMED = (msgspec.DecodeError, ValueError, RecursionError)
 _WITH_VALUE = ("get", "get_within", "peek", "txn", "cas", "increment")
 
 Server = Callable[[], Mapping[str, Any]]
-"""Returns what the program needs to reach the server that a client uses now, such as its address."""
+"""Returns what the program needs in order to reach a client's current server, such as its address."""
 
 
 class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -45,9 +46,9 @@ class _Addressed(msgspec.Struct):
 
 
 class ClientProgram:
-    """Runs a client program on the harness's host. A system starts it in `setup`, stops it in `disconnect`.
+    """Runs a client program on the harness's host. Start it in `System.setup`, and stop it in `disconnect`.
 
-    The program's environment is PATH, LANG, a HOME that is empty, and `env`.
+    The program's environment consists of PATH, LANG, an empty directory as HOME, and the variables in `env`.
     """
 
     def __init__(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None) -> None:
@@ -59,7 +60,7 @@ class ClientProgram:
         self._running: _Running | None = None
 
     async def start(self) -> None:
-        """Start the program and wait until it answers; raises MissingError, NodeError or UsageError."""
+        """Start the program and wait until it answers. Raises MissingError, NodeError or UsageError."""
         try:
             async with asyncio.timeout(HELLO_S):
                 await self.request({"f": "hello"})
@@ -101,7 +102,7 @@ class ClientProgram:
         raise NodeError(answer.error)
 
     def notify(self, fields: Mapping[str, Any]) -> None:
-        """Send a request without waiting for its answer, if the program runs."""
+        """Send a request without waiting for the answer. Do nothing if the program is not running."""
         if self._running is not None:
             self._running.send(next(self._ids), fields)
 
@@ -109,7 +110,7 @@ class ClientProgram:
         pipe = asyncio.subprocess.PIPE
         self._home = self._home or Scratch()
         env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
-        try:  # in a session of its own, because the final reads need the program after a Ctrl-C
+        try:  # a separate session keeps Ctrl-C from killing the program, which the final reads still need
             return await asyncio.create_subprocess_exec(
                 *self._argv,
                 stdin=pipe,
@@ -119,9 +120,9 @@ class ClientProgram:
                 start_new_session=True,
             )
         except OSError as error:
-            raise MissingError(f"the client program {self._argv[0]} can't be started: {error}") from error
+            raise MissingError(f"the client program {self._argv[0]} cannot be started: {error}") from error
         except NotImplementedError as error:  # the simulator's event loop
-            raise UsageError(f"a simulation can't run {self._argv[0]}: use backend: local") from error
+            raise UsageError(f"a simulation cannot run {self._argv[0]}: use backend: local") from error
 
 
 class ProgramClient:
@@ -170,7 +171,7 @@ class _Running:
             del self._waiting[id_]
 
     async def stop(self) -> None:
-        if not self.exited:  # otherwise the process id may have a new owner
+        if not self.exited:  # otherwise the process id may have been reused
             self._kill()
         await self._reader
 
@@ -181,7 +182,7 @@ class _Running:
             os.killpg(self._process.pid, signal.SIGKILL)  # the program may be a wrapper, such as `go run`
 
     def _answers(self, line: bytes) -> list[_Answer]:
-        """Read a line. A malformed one means "unknown" for its request, or without an id for all open ones."""
+        """Parse a line. A malformed line makes its request `info`, or all requests if it has no id."""
         try:
             return [msgspec.json.decode(line, type=_Answer)]
         except _MALFORMED as error:
@@ -198,7 +199,7 @@ class _Running:
         try:
             while (line := await self._process.stdout.readline()).endswith(b"\n"):
                 for answer in self._answers(line):
-                    waiting = self._waiting.get(answer.id)  # gone after a timeout
+                    waiting = self._waiting.get(answer.id)  # None if the request has timed out
                     if waiting is not None and not waiting.done():
                         waiting.set_result(answer)
         except ValueError:
@@ -212,9 +213,10 @@ class _Running:
 
 
 class RoutedClient:
-    """Has the operations of the clients that `connect` makes. `route` is `System.route`.
+    """A client that forwards each operation to the node that `route` selects (see `System.route`).
 
-    It never repeats an operation, so each outcome is that of one node's client.
+    `connect` creates the client for one node. An operation is never retried, so its outcome is always the outcome
+    that a single node's client reported.
     """
 
     def __init__(
@@ -249,7 +251,7 @@ class RoutedClient:
         try:
             reply = await find_operation(self._client, f)(*args)
         except DoesNotExist:
-            self._answered = True  # an answer about the data, which the run wants to hear repeated
+            self._answered = True  # the node did answer, so a repeated read should go to the same node
             raise
         except OperationFailed:
             self._turn += 1

@@ -1,13 +1,13 @@
-"""A user's own configuration: how an adapter reads it, what the server makes of it, and why it loses writes.
+"""Records for testing a user's own server configuration (`--config`) and for explaining its losses.
 
-1. `ConfigurableSystem.read_config` turns the user's files into a `Configuration`, which holds nothing harmful.
-2. Acked starts one server with it, by `setup` and `start`, and keeps the reply of `settings` as the
-   configuration's `answers`.
-3. Each run builds the system with that configuration. The adapter derives mode, contract and timeouts from the
-   answers.
-4. `risks` explains each loss, and proposes the changes that Acked then tries.
+1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`, without any harmful option.
+2. Acked starts one server with that configuration, and stores the result of `System.settings` in its `answers`.
+3. Each run builds the system from the configuration. The adapter derives the mode, the contract and the timeouts
+   from the `answers`.
+4. `ConfigurableSystem.risks` explains each loss and proposes changes, which Acked then tests.
 
-What the probe has measured: the copies for which an acknowledgement waits, beside those that are guaranteed.
+A `Measurement` is the result of the probe, a run that stalls flushes in order to find out which copies of a write
+the system waits for before it acknowledges the write.
 """
 
 import enum
@@ -28,41 +28,41 @@ class Copy(enum.StrEnum):
 
 
 class MeasuredCopy(Struct, frozen=True, kw_only=True):
-    """One kind of copy, which `nodes` nodes can have.
-
-    The contract guarantees `guaranteed` such copies, and an acknowledgement waited for `measured`. `guarantee` and
-    `behaviour` say the same in words. `evidence` counts the writes, or says why nothing was measured.
-    The `state` is "missed" if the run should have measured the copy, and "impossible" if its machines can't.
-    """
+    """Compares the guaranteed and the measured number of copies of one type."""
 
     copy: Copy
     nodes: int
+    """The number of nodes that can have such a copy."""
     guaranteed: int
+    """The number of such copies that the contract guarantees. `guarantee` states it in words."""
     guarantee: str
     state: Literal["kept", "broken", "missed", "impossible"] = "missed"
+    """Whether the guarantee was `kept` or `broken`. `missed` means that the run failed to measure the copy, and
+    `impossible` that the backend cannot measure it."""
     measured: int | None = None
+    """The number of such copies that acknowledgements waited for. `behaviour` states it in words."""
     behaviour: str = "not measured"
     evidence: str = ""
+    """The counts of writes behind the measurement, or the reason why nothing was measured."""
 
 
 class Measurement(Struct, frozen=True, kw_only=True):
-    """The result of one probe. `behaves_as` is None if a copy was not measured, or if no mode is that weak.
-
-    The `caveats` say what else a stall has kept waiting on these machines.
-    """
+    """The result of one probe."""
 
     copies: tuple[MeasuredCopy, ...]
     behaves_as: Mode | None
+    """The mode that matches the measurement. None if a copy was not measured, or if every mode guarantees more."""
     caveats: tuple[str, ...] = ()
+    """What the stalls delayed on this backend besides flushes."""
 
     @property
     def broken(self) -> frozenset[Copy]:
-        """The copies of which there were fewer than guaranteed."""
+        """The types of which the system waited for fewer copies than it guarantees."""
         return frozenset(each.copy for each in self.copies if each.state == "broken")
 
     @property
     def exceeds(self) -> bool:
-        """Whether an acknowledgement waited for more than is guaranteed."""
+        """Whether the system waited for more copies than it guarantees."""
         return any((each.measured or 0) > each.guaranteed for each in self.copies)
 
     @property
@@ -83,19 +83,19 @@ Fix = Mapping[str, str | int | bool]
 
 
 class ConfigLine(Struct, frozen=True, omit_defaults=True):
-    """An option with its canonical name. `origin` is `file:line`, or else says who chose the value.
-
-    A bare option has the value None. A server may ignore a `loose` option that it does not know.
-    """
+    """One option of a configuration file, under its canonical name."""
 
     name: str
     value: str | None
+    """None for an option that is given without a value."""
     origin: str
+    """`file:line`, or a description of who chose the value."""
     loose: bool = False
+    """A server that does not know the option may ignore it, as with MySQL's prefix `loose-`."""
 
 
 class ServerSetting(Struct, frozen=True):
-    """A setting as the running server shows it. `written` is the text that Acked gave the server, if any."""
+    """A setting as the running server reports it. `written` is the text that Acked gave the server, if any."""
 
     name: str
     value: str
@@ -107,70 +107,70 @@ class ServerSetting(Struct, frozen=True):
 
 
 class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What Acked keeps of the user's `files`.
-
-    `taken` has the harmless options in their order. `left_out` has only name and origin of the others, and
-    `loose` names those among them that a server may ignore.
-    `from_host` has the origins of the includes that led to this host's own files, and not to the user's copies.
-    `beside` names the files that the user did not name, and that the server reads last.
-    `watched` has the options that a rule of the adapter is about. The value is the name of the rule that applies.
-    `answers` is empty until a server has been asked.
-    """
+    """What Acked keeps from the user's configuration files."""
 
     files: tuple[str, ...]
     taken: tuple[ConfigLine, ...] = ()
+    """The harmless options, in their original order."""
     left_out: Mapping[str, str] = {}
+    """The origin of every other option, by name. Their values are not kept."""
     loose: tuple[str, ...] = ()
+    """The options in `left_out` that a server may ignore."""
     from_host: tuple[str, ...] = ()
+    """The origins of the include directives that led to this host's own files instead of the user's copies."""
     beside: tuple[str, ...] = ()
+    """The files that the user did not name, but that the server reads after all others."""
     watched: tuple[ConfigLine, ...] = ()
+    """The options for which the adapter has a rule. The value of each line is the name of that rule."""
     answers: tuple[ServerSetting, ...] = ()
+    """The settings that a server reported when it ran with this configuration. Empty until then."""
 
 
 class Deployment(Struct, frozen=True):
-    """What Acked has built from a configuration, in sentences.
-
-    `cluster` says which role each node takes. The `warnings` stand beside the verdict: each one names a setting
-    with which the user's servers may fare worse than the tested ones.
-    """
+    """Describes, in sentences, the cluster that Acked builds from a configuration."""
 
     cluster: tuple[str, ...]
+    """The role of each node."""
     warnings: tuple[str, ...]
+    """Shown next to the verdict. Each names a setting that may make the user's servers less safe than the tested
+    servers."""
 
 
 class Risk(Struct, frozen=True, kw_only=True):
-    """A way in which a configuration can lose writes. `effect` is a sentence, and `source` a link that backs it.
-
-    Acked blames the `setting` if one of the `fault_scenarios` loses writes or has too few copies. It quotes the
-    first line of a server's log that matches the pattern `log`. That line also blames the setting for any other
-    violation, unless it is `routine`. A risk that no run has shown is listed under "Not tested", with the
-    `known_issue` of `acked run` that shows it. A risk with a `log` and no `fault_scenarios` is named only where
-    its line appears. Acked also blames the setting if the probe finds that a guaranteed copy is missing which the
-    setting `skips`.
-
-    `fix` is empty if no setting helps. Acked adds the fixes of the risks that appear once it is in place.
-    """
+    """A way in which a configuration can lose writes. Acked uses risks to find the setting that caused a loss."""
 
     effect: str
+    """A sentence that describes what can go wrong."""
     setting: str = ""
+    """The setting that creates the risk."""
     fault_scenarios: tuple[str, ...] = ()
+    """If one of these scenarios loses writes or has too few copies, Acked reports `setting` as the cause."""
     skips: tuple[Copy, ...] = ()
+    """If the probe finds that one of these copies is guaranteed but missing, `setting` is the cause."""
     log: str = ""
+    """A regular expression. Acked quotes the first matching line of a server's log, and then reports `setting` as
+    the cause of any violation in that run. Without `fault_scenarios`, the risk is shown only if a line matches."""
     routine: bool = False
+    """The `log` line also appears in normal operation, so the line alone does not identify a cause."""
     fix: Fix = {}
+    """The settings that remove the risk, if any. If they create other risks, Acked adds the fixes of those."""
     known_issue: str = ""
+    """The scenario for `acked run` that demonstrates the risk. It is listed under "Not tested" if no run did."""
     source: str = ""
+    """A link to a document that supports `effect`."""
 
 
 class Procedure(Struct, frozen=True, kw_only=True):
-    """How an operator applies a fix to running servers that have data.
+    """The instructions with which an operator applies a fix to running servers that already have data.
 
-    Each of the `steps` is a sentence that names the nodes, followed by the lines to type. `afterwards` says what
-    then blocks or fails. Acked puts both as `#` comments above `text`, into a file with that `suffix`.
-    Somebody may skip the comments, so a line that can erase data or stop a replica belongs in a step.
+    Acked writes `steps` and `afterwards` as `#` comments above `text`. A user may apply the file without reading
+    the comments, so put any command that can erase data or stop a replica in `steps`, never in `text`.
     """
 
     suffix: str
+    """The suffix of the file's name."""
     text: str
     steps: Sequence[tuple[str, ...]]
+    """Each step is a sentence that names the nodes, followed by the lines to type on them."""
     afterwards: Sequence[str]
+    """What will block or fail once the fix is in place."""

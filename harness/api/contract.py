@@ -1,8 +1,8 @@
-"""What each mode guarantees, as data. Every verdict on durability rests on this table.
+"""Describes what each replication mode guarantees. Every verdict on durability is based on this data.
 
-A run has one `Contract`, which the system derives from its mode and settings. `enough` decides whether an
-acknowledged write had the guaranteed copies. `permits` lists the events that excuse a loss. `elects` decides
-whether a cluster must recover without an operator.
+A run has one `Contract`, which the adapter derives from the system's mode and settings. `Contract.enough` decides
+whether an acknowledged write had the guaranteed copies. `Contract.permits` lists the events after which a loss is
+permitted. `Contract.elects` decides whether a cluster must recover without an operator.
 """
 
 import enum
@@ -19,11 +19,11 @@ IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
     Meta(description="the isolation level of transactions"),
 ]
-"""The setting `isolation`. `ReadRules.isolation` says which model a system guarantees at that level."""
+"""The type of the setting `isolation`. `ReadRules.isolation` names the model that a system guarantees for it."""
 
 
 class Mode(enum.StrEnum):
-    """How the system acknowledges writes."""
+    """The replication mode, which determines the copies that a write must have before it is acknowledged."""
 
     ASYNC = "async"
     SEMI_SYNC = "semi_sync"
@@ -64,7 +64,7 @@ class Reads(enum.StrEnum):
 
 
 class Guarantee(enum.StrEnum):
-    """What users believe of a system beyond its contract. A scenario can hold the system to it."""
+    """A guarantee that users expect beyond the system's contract. A scenario can require it."""
 
     NO_LOSS = "no acknowledged write is lost"
     READS_LAST = "no acknowledged or read write is lost"
@@ -72,7 +72,7 @@ class Guarantee(enum.StrEnum):
 
 
 class Permit(enum.StrEnum):
-    """An event that excuses the loss of an acknowledged write. `TEXTS` describes each one."""
+    """An event that permits the loss of an acknowledged write. `TEXTS` describes each event."""
 
     FAILOVER_SUFFIX = "failover_suffix"
     PRIMARY_DISK_LOST = "primary_disk_lost"
@@ -85,18 +85,19 @@ class Permit(enum.StrEnum):
 
 TEXTS: dict[Permit, str] = {
     Permit.FAILOVER_SUFFIX: (
-        "after a failover: a suffix of the old epoch's log that no member of the electing majority held"
+        "after a failover: a suffix of the old epoch's log that no member of the electing majority had"
     ),
-    Permit.PRIMARY_DISK_LOST: "the primary's disk was lost: a suffix of its log that no other node held",
-    Permit.HOLDERS_DISKS_LOST: "the disks of all nodes that held the write were lost",
+    Permit.PRIMARY_DISK_LOST: "the primary's disk was destroyed: a suffix of its log that no other node had",
+    Permit.HOLDERS_DISKS_LOST: "the disks of all nodes that had the write were destroyed",
     Permit.UNFLUSHED_COPIES_LOST: (
-        "the primary's disk was lost, and every other holder lost its disk, or its power before the flush"
+        "the primary's disk was destroyed, and every other node with the write lost its disk, or lost power "
+        "before it flushed the write"
     ),
     Permit.GAVE_UP_ON_PRIMARY: (
-        "every other holder had lost its disk, or its power before the flush, and the election had "
-        "stopped waiting for the primary after the configured time"
+        "every other node with the write lost its disk, or lost power before it flushed the write, and the "
+        "election stopped waiting for the primary after the configured time"
     ),
-    Permit.OPERATOR_PROMOTED_NON_HOLDER: "an operator promoted a node that did not hold the write",
+    Permit.OPERATOR_PROMOTED_NON_HOLDER: "an operator promoted a node that did not have the write",
     Permit.SWITCHOVER_SUFFIX: "at a switchover: the last writes of the old primary, which its successor lacked",
 }
 
@@ -207,7 +208,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return replace(self, reads=replace(self.reads, **changes))
 
     def under(self, injections: Iterable[Injection]) -> "Contract":
-        """Return the contract that applies in a run with these faults."""
+        """Return the contract for a run with these faults. A fault that defeats fencing permits stale reads."""
         hindering = (
             (Effect.PARTLY_KILLED, Effect.PAUSED, Effect.SLOWED) if self.failover.fenced_by_supervisor else ()
         )
@@ -221,7 +222,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def spare(self) -> int:
-        """The number of replicas without which the primary still replicates and acknowledges writes.
+        """The number of replicas that can fail while the primary still replicates and acknowledges writes.
 
         An elected primary may also need a majority to keep its lease.
         """
@@ -256,13 +257,13 @@ class Contract(Struct, frozen=True, kw_only=True):
         else:
             needs = [f"a majority ({self._majority} of {len(self.nodes)} nodes)"]
         if self.mode is Mode.SEMI_SYNC:
-            needs.append(f"{self._logs} logs, so that they include a holder of every write")
+            needs.append(f"{self._logs} logs, so that every write is in at least one of them")
         if self.mode is Mode.SEMI_SYNC_MEMORY:
             needs.append(f"the last primary, or {self._logs} logs that no power cut has shortened")
         if self.mode in (Mode.SYNC, Mode.HYBRID):
             needs.append(f"a log of {' or '.join(self.copies.required_nodes)}")
         if self.copies.degrades:
-            needs.append("after degraded acknowledgements a node that was in sync")
+            needs.append("after degraded acknowledgements, a node that was in sync")
         return "; ".join(needs)
 
     def elects(
@@ -270,8 +271,8 @@ class Contract(Struct, frozen=True, kw_only=True):
     ) -> bool:
         """Return whether these members, whose disks are intact, can elect a primary.
 
-        A member may be a witness. `doubtful` nodes may have lost unflushed entries in a power cut. `last` is the
-        last primary, which holds every entry.
+        A member may be a witness. The nodes in `doubtful` may have lost unflushed entries in a power cut. `last`
+        is the most recent primary, which has every entry.
         """
         if len(members) < self._majority:
             return False
@@ -283,7 +284,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def meets_holders(self, logs: Collection[str]) -> bool:
-        """Return whether the whole logs of these replicas include every write that was guaranteed a replica."""
+        """Return whether these replicas' logs together contain every write that had to be replicated."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
         return len(logs) >= (self._logs if self.copies.count > 1 else 1)
@@ -295,11 +296,11 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def _logs(self) -> int:
-        """The number of logs that is certain to include a holder of every acknowledged write."""
+        """The number of logs that are certain to contain every acknowledged write between them."""
         return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:
-        """Return whether these copies keep the guarantee for a write that is not degraded."""
+        """Return whether these copies satisfy the guarantee for a write that is not degraded."""
         held = set(on_disk)
         if self.copies.replica_storage is Medium.MEMORY:
             held |= set(in_memory)

@@ -1,11 +1,11 @@
-"""The events that nodes report while they run. They are the evidence for copies and elections.
+"""Node events: what a node reports about its log and its role. They are the evidence for copies and elections.
 
-`System.report` converts the output of a system's processes to these events. The harness stores the
-output off the machine, so wiping a disk destroys no evidence. A node must print each report *before* it acts on
-it. Every acknowledged write has then been reported.
+Node events are optional. A node prints them to standard output, and `System.report` converts each line to one of
+these records. The harness stores the output off the machine, so wiping a disk destroys no evidence. A node must
+print each event *before* it acts on the event. This ensures that every acknowledged write has been reported.
 
-`at_ns` is the node's CLOCK_MONOTONIC, relative to the history's origin. On a machine with its own clock, it
-includes the measured error of that clock.
+`at_ns` is the node's CLOCK_MONOTONIC, relative to the history's origin. If the machine has its own clock, the
+time is only as accurate as the measured offset of that clock.
 """
 
 import enum
@@ -31,7 +31,7 @@ class Cause(enum.StrEnum):
 
 
 class NodeEvent(Struct, frozen=True, kw_only=True, gc=False, tag=True, tag_field="event"):
-    """Base of all reports."""
+    """The base class of all node events."""
 
     node: str
     at_ns: Whole
@@ -47,19 +47,17 @@ class Stored(NodeEvent, frozen=True, kw_only=True):
 
 
 class Elected(NodeEvent, frozen=True, kw_only=True):
-    """The node became primary of `epoch`.
-
-    The election compared the logs of the nodes in `heard`, including this node. The node's log ended at
-    (`log_epoch`, `log_offset`), so later entries of older epochs will be truncated. `gave_up_on` names the old
-    primary if the election stopped waiting for it, although no other node was certain to hold every write.
-    """
+    """The node became primary of `epoch`."""
 
     epoch: Whole
     cause: Cause
     heard: tuple[str, ...]
+    """The nodes whose logs the election compared, including this node."""
     log_epoch: Whole
     log_offset: Whole
+    """The node's log ended at (`log_epoch`, `log_offset`). Later entries of older epochs will be truncated."""
     gave_up_on: str | None = None
+    """The old primary, if the election gave up on it although no other node was sure to have every write."""
 
 
 class SteppedDown(NodeEvent, frozen=True, kw_only=True):
@@ -70,7 +68,7 @@ class SteppedDown(NodeEvent, frozen=True, kw_only=True):
 
 
 class Waiting(NodeEvent, frozen=True, kw_only=True):
-    """The node knows no primary and may not become the primary yet. `reason` says what it waits for."""
+    """The node knows of no primary and may not become primary yet. `reason` describes what it is waiting for."""
 
     epoch: Whole
     reason: str
@@ -91,9 +89,9 @@ class Truncated(NodeEvent, frozen=True, kw_only=True):
 
 
 class Started(NodeEvent, frozen=True, kw_only=True):
-    """The node's process started and recovered its log up to (`log_epoch`, `log_offset`); 0, 0 is blank.
+    """The node's process started and recovered its log up to (`log_epoch`, `log_offset`). An empty log is (0, 0).
 
-    `identity` changes when the disk was lost. `applied` is the offset of the state it started from.
+    `identity` changes when the disk is replaced. `applied` is the offset of the state from which the node started.
     """
 
     identity: str
@@ -109,14 +107,14 @@ class Applied(NodeEvent, frozen=True, kw_only=True):
 
 
 class Degraded(NodeEvent, frozen=True, kw_only=True):
-    """The primary continues with fewer copies. Only the nodes `in_sync` hold the next acknowledged writes."""
+    """The primary continues with fewer copies. New acknowledged writes are only on the nodes `in_sync`."""
 
     epoch: Whole
     in_sync: tuple[str, ...]
 
 
 class Restored(NodeEvent, frozen=True, kw_only=True):
-    """The primary is back to full protection."""
+    """The primary is no longer degraded, and requires the full number of copies again."""
 
     epoch: Whole
 

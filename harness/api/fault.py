@@ -1,4 +1,8 @@
-"""The interface of faults: inject, collect evidence, heal, collect evidence."""
+"""The base class of faults.
+
+The engine injects a fault and later heals it. Both steps return evidence that they took effect, because a fault
+that silently did nothing would let any system pass.
+"""
 
 from abc import abstractmethod
 from collections.abc import Collection, Mapping
@@ -18,7 +22,7 @@ from harness.plugins import Plugin
 
 @dataclass(eq=False)
 class Pin:
-    """Some clients send their writes to `node`. The engine counts those `writes`."""
+    """Makes some clients send their writes to `node`, whatever its role. The engine counts these in `writes`."""
 
     node: str
     writes: int = 0
@@ -37,18 +41,18 @@ class World(Protocol):
 
     @property
     def pins(self) -> list[Pin]:
-        """The pins that the clients obey. A fault adds its own, and removes them at the heal."""
+        """The active pins. A fault that adds a pin removes it when the fault is healed."""
 
     def machine(self, name: str) -> Machine:
         """Return a machine by name."""
 
     async def hold(self, name: str) -> None:
-        """Keep the system on `name` from restarting. Call this before taking the node down."""
+        """Prevent the system on `name` from being restarted. Call this before taking the node down."""
 
     async def release(self, name: str) -> bool:
-        """Withdraw one `hold`. If it was the last, start the system unless it is running, and return True.
+        """Undo one call of `hold`. If no other remains, start the system unless it is running, and return True.
 
-        The hold is withdrawn even if the start fails. Raises NodeError if the machine has no power.
+        The call is undone even if the start fails. Raises NodeError if the machine has no power.
         """
 
     async def pause(self, name: str, by: object) -> None:
@@ -64,7 +68,7 @@ class World(Protocol):
 class Fault(Plugin):
     """The base class of faults. Each injection has its own instance.
 
-    The engine calls `heal` even if `inject` failed or was cancelled, and may call it more than once.
+    The engine calls `heal` even if `inject` failed or was canceled, and may call it more than once.
     """
 
     entry_point_group = "acked.faults"
@@ -73,44 +77,44 @@ class Fault(Plugin):
     """What the fault requires: protocols of the machines or the network, or optional methods of `System`."""
 
     effects: Collection[Effect] | None = None
-    """What the fault does, and so which losses it excuses. With None, each loss after it is inconclusive.
+    """What the fault does, which determines the losses that it permits. With None, later losses are inconclusive.
 
-    `inject` may change them to what has really happened.
+    `inject` may update the effects to match what actually happened.
     """
 
     untold: Collection[str] = ("seed", "within_s")
-    """The options that only steer Acked. Explanations leave them out."""
+    """The options that affect only how Acked injects the fault. Explanations omit them."""
 
     in_fuzzing: FuzzSpec | None = None
-    """On the class: how `acked fuzz` draws the fault."""
+    """How `acked fuzz` generates the fault. Set this on the class."""
 
     in_matrix: Column | None = None
-    """On the class: the fault's test cases in `acked verify --fault`."""
+    """The fault's test cases in `acked verify --fault`. Set this on the class."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        """Take the options from the scenario, or raise SettingError. By default there are none."""
+        """Read the options from the scenario, or raise SettingError. By default there are no options."""
         Options.read(options)
 
     @abstractmethod
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Inject the fault, and return observations made from outside the injector."""
+        """Inject the fault, and return evidence that it took effect, observed independently of the injector."""
 
     @abstractmethod
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Undo the fault, and return observations that confirm the heal."""
+        """Undo the fault, and return evidence that it has ended."""
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Return proofs that are available only just before the heal, such as a count of dropped packets."""
+        """Return evidence that is available only just before the heal, such as a count of dropped packets."""
         return ()
 
     def target(self) -> str | None:
-        """Return the target of a step that names none, or None if the fault needs none. By default the primary."""
+        """Return the default target of the fault (normally the primary), or None if it needs no target."""
         return "primary"
 
     async def suits(self, world: World, name: str) -> bool:
         """Return whether the fault can affect a node right now. The engine waits a few seconds for such a node.
 
-        Without this, the engine prefers nodes on which a process runs.
+        If a fault does not implement this method, the engine prefers nodes on which a process is running.
         """
         raise NotImplementedError
 
@@ -119,7 +123,7 @@ class Fault(Plugin):
 
     @cached_property
     def key(self) -> str:
-        """The name by which an injector keeps this injection apart from overlapping ones."""
+        """A unique name that distinguishes this injection from overlapping injections."""
         return f"{type(self).__name__} {id(self)}"
 
 

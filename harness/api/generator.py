@@ -1,12 +1,11 @@
 """Generators decide what the clients do next. They are pure, seeded, immutable values.
 
-One worker at a time calls `next`, and gets a step and the next generator. The same generator and context always
-give the same result, so a run can be replayed. The design and most names come from Jepsen's `generator`.
+One worker at a time calls `next`, and receives a step and the next generator. The same generator and context
+always give the same result, so a run can be replayed. The design and most names come from Jepsen's `generator`.
 
-`lift` converts plain values. An `Invocation` is performed once, a list runs in order, and None is empty. A
-function of the context is called for each operation until it returns None.
-
-Functions that limit and pace a generator. Each accepts anything that `lift` does.
+`lift` converts plain values to generators. An `Invocation` is performed once, a list runs in order, and None is
+empty. A function of the context is called for each operation until it returns None. `time_limit`, `rate` and
+`by_turns` limit and pace a generator, and accept the same values as `lift`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -66,7 +65,7 @@ Source: TypeAlias = "Generator | Invocation | Sequence[Source] | Callable[[Conte
 
 
 def lift(source: Source) -> Generator:
-    """Return the generator that a plain value stands for."""
+    """Convert a plain value to a generator."""
     if source is None:
         return EMPTY
     if isinstance(source, Invocation):
@@ -83,7 +82,7 @@ def stateful(
 ) -> Generator:
     """Return a generator that calls `step(context, state, draws)` for each step and the next state.
 
-    `step` must be pure: it must not modify its state, and must take all randomness from the draws.
+    `step` must be pure: it must not modify its state, and must take all randomness from `draws`.
     """
     return _Stateful(step=step, state=state, seed=seed)
 
@@ -148,7 +147,7 @@ class _InOrder(Struct, frozen=True, kw_only=True):
 
 
 CATCH_UP_NS = 50_000_000
-"""After a stall, a rate catches up on at most this much of its schedule."""
+"""After a delay, `rate` makes up for at most this much of the missed schedule."""
 
 
 def time_limit(source: Source, span_ns: int) -> Generator:
@@ -159,8 +158,8 @@ def time_limit(source: Source, span_ns: int) -> Generator:
 def rate(source: Source, per_second: float) -> Generator:
     """Space the operations of all workers evenly, at `per_second`. 0 is unlimited.
 
-    A worker that asks too early gets its own later turn. Workers therefore never compete for a turn, and each
-    operation costs two requests for any number of workers.
+    A worker that asks too early is assigned a later time slot. Workers therefore never compete for a slot, and
+    each operation costs at most two calls of `next`, however many workers there are.
     """
     if per_second < 0:
         raise ValueError(f"a rate must not be negative: {per_second}")

@@ -1,4 +1,4 @@
-"""An injection is one fault from injection to heal, with its effects and the evidence that it worked."""
+"""The record of an injection: one use of a fault, with its times, its effects and the evidence that it worked."""
 
 import enum
 from collections.abc import Iterable
@@ -26,11 +26,11 @@ class Effect(enum.StrEnum):
     KILLED = "killed"
     """The processes end at the injection, and do not restart before the heal."""
     SHUT_DOWN = "shut-down"
-    """With `KILLED`: the processes were asked to end, and have ended by themselves."""
+    """Accompanies `KILLED`: the processes were asked to shut down, and exited by themselves."""
     STOP_TIMED_OUT = "stop-timed-out"
-    """With `KILLED`: the processes were asked to end, and were killed during their shutdown."""
+    """Accompanies `KILLED`: the processes were asked to shut down, and were killed before they finished."""
     PARTLY_KILLED = "partly-killed"
-    """Some processes end at the injection. The node may be silent until the heal, or may work on."""
+    """Some processes end at the injection. The node may stop answering until the heal, or may keep working."""
     PAUSED = "paused"
     """The processes are stopped until the heal."""
     SLOWED = "slowed"
@@ -52,7 +52,7 @@ class Effect(enum.StrEnum):
     FORCED = "forced"
     """The operator overrides the system's refusal to promote."""
     SWITCHED_OVER = "switched-over"
-    """The living primary hands over to the target. That excuses a loss only if the contract says so."""
+    """The running primary hands over to the target. A loss is permitted only if the contract allows it."""
 
 
 DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
@@ -63,9 +63,9 @@ UNSOUND_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 
 
 class Stall(Struct, frozen=True, kw_only=True):
-    """A disk finished no flush for at least `for_ns` on the harness's clock, from the call that began the stall.
+    """A flush stall. No flush finished for at least `for_ns`, measured by the harness from the start of the stall.
 
-    `caveat` is a sentence about what else had to wait. It is empty if the disk stalled only flushes.
+    `caveat` is a sentence that describes what else was delayed. It is empty if only flushes were stalled.
     """
 
     for_ns: Whole
@@ -73,29 +73,28 @@ class Stall(Struct, frozen=True, kw_only=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """One observation made from outside the injector.
-
-    `what` describes the observation in one line, such as "412 packets dropped n1 -> n2". `shown` means that it
-    confirms the injection or the heal. `idle` means that the fault certainly had no effect, as in "nothing ran on
-    n1". An idle proof applies to `node`, or to all targets if `node` is None. The `node` of a shown proof
-    becomes a target, if it was none. `cut` lists the links that the fault blocks, each as source and destination.
-    """
+    """One observation of whether a fault or its heal took effect, made independently of the injector."""
 
     what: str
+    """The observation in one line, such as "412 packets dropped n1 -> n2"."""
     shown: bool
+    """The observation confirms the injection or the heal."""
     idle: bool = False
+    """The fault certainly had no effect, as in "nothing ran on n1"."""
     node: str | None = None
+    """The node that was observed, or None for all targets. If `shown` is true, the node becomes a target."""
     cut: tuple[tuple[str, str], ...] = ()
+    """The links that the fault blocks, each as source and destination."""
     remark: str = ""
-    """What the explanation of a loss adds to this fault, such as who carried it out."""
+    """Extra text about this fault for the explanation of a loss, such as who carried it out."""
     observed_ms: int = 0
-    """The observation began this long before the injection ended. A probe that gets no answer takes that time."""
+    """How long before the end of `inject` the observation began, for example to wait for a probe to time out."""
     stall: Stall | None = None
     """How long the disk of `node` stalled its flushes."""
 
 
 def idle(what: str, node: str | None = None) -> Evidence:
-    """Return a proof that the fault had no effect on `node`, or on any target."""
+    """Return evidence that the fault had no effect on `node`, or by default on any target."""
     return Evidence(what=what, shown=False, idle=True, node=node)
 
 
@@ -111,13 +110,13 @@ class Injection(Struct, frozen=True, kw_only=True):
     fault: str
     targets: tuple[str, ...]
     spared: tuple[str, ...] = ()
-    """The nodes on which the fault was idle. They are not in `targets`."""
+    """The nodes on which the fault had no effect. They are not in `targets`."""
     aim: str | None = None
-    """The target before it was resolved, such as a role."""
+    """The target as the scenario gave it, such as a role, before it was resolved to nodes."""
     primary: str | None = None
     """The primary at that time, if the target depends on the primary."""
     still_primary: bool | None = True
-    """False if `primary` no longer claimed that role, and None if it did not answer."""
+    """Whether `primary` still reported that role. None if it did not answer."""
     candidates: tuple[str, ...] = ()
     """The nodes whose logs were compared, if the target is the `successor`."""
     detail: str = ""
@@ -131,7 +130,7 @@ class Injection(Struct, frozen=True, kw_only=True):
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
     compared: tuple[str, ...] = ()
-    """Set only for a promotion by the runbook, which is not a fault: the nodes whose logs were compared."""
+    """The nodes whose logs were compared. Set only for the operator's promotion at the end of a run."""
 
     def has_effect(self, *effects: Effect) -> bool:
         """Return whether the fault declares one of these effects and was not idle."""
@@ -149,13 +148,13 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def struck_ns(self) -> int | None:
-        """When the observations of the injection began, or None if the injection has not ended."""
+        """When the harness began to collect evidence of the injection, or None if `inject` has not finished."""
         observed_ms = max((evidence.observed_ms for evidence in self.injected), default=0)
         return None if self.injected_ns is None else self.injected_ns - observed_ms * 1_000_000
 
     @property
     def aimed_at(self) -> tuple[str, ...]:
-        """All nodes that the fault was meant to strike."""
+        """All nodes that the fault was meant to affect."""
         return (*self.targets, *self.spared)
 
     @property
@@ -165,7 +164,7 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def injection_proven(self) -> bool:
-        """Whether at least one proof of the injection is shown, and all others are shown or idle."""
+        """Whether some evidence confirms the injection, and all other evidence confirms it or is `idle`."""
         return self._settled and not self.idle and any(evidence.shown for evidence in self.injected)
 
     @property
@@ -174,11 +173,11 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def heal_proven(self) -> bool:
-        """Whether the heal has at least one proof, and all its proofs are shown."""
+        """Whether there is evidence of the heal, and all of it confirms the heal."""
         return bool(self.healed) and all(evidence.shown for evidence in self.healed)
 
 
 def only_planned_work(injections: Iterable[Injection]) -> bool:
-    """Return whether there were clean shutdowns or switchovers, and no other fault than a delay."""
+    """Return whether the faults were only maintenance: clean shutdowns or switchovers, possibly with slowdowns."""
     acted = [each for each in injections if not each.idle and each.effects != (Effect.SLOWED,)]
     return bool(acted) and all(each.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for each in acted)

@@ -19,7 +19,7 @@ CLIENTS = "clients"
 """The name of the harness's own end of the network."""
 
 MACHINE = "machine"
-"""The value of `UnexpectedExit.process` if the whole machine died."""
+"""The value of `UnexpectedExit.process` if the whole machine crashed."""
 
 Capability = Callable[..., object]
 """A protocol of machines or of their network, or an optional method such as `System.promote`."""
@@ -35,19 +35,18 @@ OnMachineLine = Callable[[str, int, bytes], None]
 
 
 class UnexpectedExit(Struct, frozen=True, kw_only=True):
-    """The unexpected end of a supervised process: no fault or `stop` ended it, and no caller waited for it.
-
-    A negative `status` is a signal. `last_line` is the line of its last output that gives the reason, and `log`
-    is a path within the run's directory. A machine reports `at_ns` as CLOCK_MONOTONIC, and the run converts it to
-    time since its origin.
-    """
+    """The exit of a supervised process that neither a fault nor `stop` caused, and that no caller waited for."""
 
     node: str
     process: str
     at_ns: int
+    """A machine reports CLOCK_MONOTONIC, which the run converts to the time since the history's origin."""
     status: int
+    """The exit status. A negative value is the number of a signal."""
     last_line: str = ""
+    """The line near the end of the process's output that gives the reason."""
     log: str = ""
+    """The path of the process's log, relative to the run's directory."""
 
     @property
     def description(self) -> str:
@@ -70,7 +69,7 @@ def _ending(status: int) -> str:
 
 
 OnUnexpectedExit = Callable[[UnexpectedExit], None]
-"""Receives each death as soon as it is known."""
+"""Receives each unexpected exit as soon as it is detected."""
 
 
 class ClockSample(Struct, frozen=True, kw_only=True):
@@ -97,44 +96,37 @@ LOG_LIMIT_MB = 64
 """The default size limit of a log."""
 
 LOG_CUT = "--- acked: this log is not complete"
-"""The start of the line that marks a gap in a log."""
+"""The prefix of the line that marks where output is missing from a log."""
 
 
 class ClusterConfig(Struct, frozen=True, kw_only=True):
-    """The input from which a backend builds a cluster.
-
-    Process output goes to `directory/logs/<machine>/`, and the machines' working files go to
-    `directory/machines/`. A log that reaches `log_limit_mb` ends with a LOG_CUT line. The same limit applies to
-    each `Machine.get`.
-
-    `ports` are the system's TCP ports by name. Machines that share their
-    network with other servers must keep the run away from those: `up` and `Machine.start` raise NodeError if a
-    stranger listens on one of the ports, and `on_stranger` receives the same message if one begins to.
-
-    `needs` are the capabilities that the run's faults need, or None if the faults are not known in advance. A
-    cluster may leave out the preparation of any other capability. `disk_mb` is the size of each machine's disk.
-
-    `on_line` receives the standard output of all supervised processes, which is then left out of the logs.
-    `on_clock` receives periodic samples from machines that have their own clocks. All callbacks run on the event
-    loop, and must neither block nor raise.
-    """
+    """The specification of a cluster. Callbacks run on the event loop and must not block or raise."""
 
     names: tuple[str, ...]
     directory: Path
+    """Process output goes to `directory/logs/<machine>/`, and working files go to `directory/machines/`."""
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
+    """The size limit of each log and of each `Machine.get`. A log that reaches it ends with a LOG_CUT line."""
     disk_mb: int = DISK_MB
+    """The size of each machine's disk."""
     needs: frozenset[Capability] | None = frozenset()
+    """The capabilities that the run's faults need, or None if unknown. A cluster need not prepare any others."""
     ports: Mapping[str, int] = {}
+    """The system's TCP ports, by name. If the machines share their network with other servers, `up` and
+    `Machine.start` must raise NodeError when another server listens on one of these ports."""
     on_stranger: Callable[[str], None] | None = None
+    """Receives the message of that NodeError if another server begins to listen on one of the ports later."""
     on_line: OnMachineLine | None = None
+    """Receives the standard output of all supervised processes, which is then not written to the logs."""
     on_unexpected_exit: OnUnexpectedExit | None = None
     on_clock: OnClock | None = None
+    """Receives periodic samples from machines that have their own clocks."""
 
 
 class Completed(Struct, frozen=True, kw_only=True):
-    """A command that ended: its exit status and what it printed."""
+    """The exit status and the output of a command that has finished."""
 
     returncode: int
     stdout: bytes
@@ -146,33 +138,33 @@ class Process(Protocol):
 
     @property
     def name(self) -> str:
-        """The name under which it was started."""
+        """The name under which the process was started."""
 
     @property
     def returncode(self) -> int | None:
-        """Its exit status (negative: the signal), or None while it runs."""
+        """The exit status, or None while the process runs. A negative value is the number of a signal."""
 
     async def wait(self) -> int:
-        """Wait for the process and return its exit status. Its end is then not reported as a `UnexpectedExit`."""
+        """Wait for the process and return its exit status. The exit is then not an `UnexpectedExit`."""
 
     async def stop(self, *, grace_s: float = 2.0) -> None:
-        """Ask it to end (SIGTERM), and kill it after `grace_s`."""
+        """Send SIGTERM to the process, and kill it if it is still running after `grace_s`."""
 
 
 class Machine(Protocol):
     """A host that runs one member of the cluster.
 
-    `directory` is an absolute path on the machine for the system's data: it survives kills and, as far as
-    it was flushed, power cuts. `address` is reachable from every machine and from the clients.
+    `directory` is an absolute path on the machine for the system's data. All data in it survives a kill, and
+    flushed data survives a power cut. `address` is reachable from every machine and from the clients.
     """
 
     @property
     def name(self) -> str:
-        """Its name in the cluster (n1, n2, …)."""
+        """The machine's name in the cluster (n1, n2, …)."""
 
     @property
     def address(self) -> str:
-        """Its IP address on the cluster's network."""
+        """The machine's IP address on the cluster's network."""
 
     @property
     def directory(self) -> str:
@@ -187,7 +179,7 @@ class Machine(Protocol):
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> Completed:
-        """Run a command to completion. Raises NodeError if the command can't start or times out."""
+        """Run a command to completion. Raises NodeError if the command cannot start or times out."""
 
     @abstractmethod
     async def put(self, local: Path, remote: str) -> None:
@@ -195,7 +187,7 @@ class Machine(Protocol):
 
     @abstractmethod
     async def get(self, remote: str, local: Path) -> None:
-        """Copy a file or a directory from the machine. Raises NodeError beyond the size limit."""
+        """Copy a file or a directory from the machine. Raises NodeError if it exceeds the size limit."""
 
     @abstractmethod
     async def exists(self, remote: str) -> bool:
@@ -203,10 +195,10 @@ class Machine(Protocol):
 
     @abstractmethod
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        """Make a file durable, or the names in a directory. With `file_system`, flush the whole disk that holds it.
+        """Flush a file, or the entries of a directory. With `file_system`, flush the whole file system instead.
 
-        Flush only what you wrote, or you save writes that the server would lose. Never run the program `sync`:
-        some builds flush the disks of all local machines. Raises NodeError.
+        Flush only files that you wrote yourself. Flushing the server's files could hide a loss. Never run the
+        program `sync`, because some builds of it flush the disks of all local machines. Raises NodeError.
         """
 
     @abstractmethod
@@ -218,7 +210,7 @@ class Machine(Protocol):
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> Process:
-        """Start a supervised process; its standard output and error go to the machine's log of that name.
+        """Start a supervised process. Its standard output and standard error go to the machine's log `name`.
 
         Lines of standard output are also given to `on_line` as they arrive.
         """
@@ -229,15 +221,16 @@ class Machine(Protocol):
 
     @abstractmethod
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        """Send a signal that asks processes to end, without waiting for them. Their end is then no `UnexpectedExit`.
+        """Send the signal `by` to processes, without waiting. Their exit is then not an `UnexpectedExit`.
 
-        It goes to all processes, or to those that `NamedProcesses` finds by `name`. With 0, nothing is sent.
+        The signal goes to all processes, or to those that `NamedProcesses` finds by `name`. If `by` is 0, the exit
+        is only marked as expected, and no signal is sent.
         """
 
 
 @runtime_checkable
 class UserDirectories(Protocol):
-    """A machine with data directories for servers that drop root, and so can't enter `directory`."""
+    """A machine with data directories for servers that do not run as root and cannot enter `directory`."""
 
     async def directory_of(self, user: str) -> str:
         """Create a private directory for a user on the machine's disk, and return its path.
@@ -248,7 +241,7 @@ class UserDirectories(Protocol):
 
 
 class Elsewhere(Struct, frozen=True):
-    """`why` these machines lack a capability, and the `backends` that have it."""
+    """Explains `why` this backend lacks a capability, and names the `backends` that have it."""
 
     why: str
     backends: Sequence[str]
@@ -261,7 +254,8 @@ class Cluster(Protocol):
     """All machines of one run and the network between them."""
 
     exposed: str = ""
-    """Why other hosts can connect, whose writes would look like invented data. Valid after `up`."""
+    """Why other hosts can connect to the system, if they can. Their writes would appear as data that no client
+    wrote. The value is valid after `up`."""
 
     patience_s: float = 0.0
     """The `Backend.patience_s` of these machines."""
@@ -278,14 +272,14 @@ class Cluster(Protocol):
     def missing(self) -> Mapping[str, str | Elsewhere]:
         """The reason and the fix for each missing capability, by the name of its protocol.
 
-        An entry overrides `isinstance`, and may first appear during `up`.
+        A capability listed here is unavailable even if `isinstance` is true. Entries may be added during `up`.
         """
 
     async def up(self) -> None:
         """Start all machines."""
 
     async def down(self) -> None:
-        """End all machines and remove everything that `up` made. Safe to call twice and after a failure."""
+        """Stop all machines and remove everything that `up` created. Safe to call twice and after an error."""
 
     def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> Awaitable[bool]:
         """Probe whether a packet gets from `source` to `target` and back.
@@ -312,7 +306,7 @@ class Watched(Protocol):
     """A cluster that notices when a machine becomes permanently unreachable without a fault."""
 
     async def lost(self) -> str:
-        """Wait until a machine is lost, and return a message about it."""
+        """Wait until a machine has become unreachable, and return a message that describes the problem."""
 
 
 @runtime_checkable
@@ -325,7 +319,7 @@ class OwnTime(Protocol):
 
 
 def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tuple[str, ...]:
-    """Return a line for each death, with its time."""
+    """Return one line for each unexpected exit, with its time."""
     return tuple(
         f"at {unexpected_exit.at_ns / 1e9:.3f} s {unexpected_exit.description}"
         for unexpected_exit in unexpected_exits
@@ -333,7 +327,7 @@ def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tup
 
 
 class Check(NamedTuple):
-    """One check of the host. `detail` gives the finding or the fix. Nothing runs if a `needed` one fails."""
+    """One check of the host. `detail` gives the result or the fix. If a `needed` check fails, no run starts."""
 
     what: str
     ok: bool

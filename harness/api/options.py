@@ -1,7 +1,8 @@
-"""The options that a scenario gives to a plugin: a Struct declares them, and `Options.read` validates them.
+"""Declares and validates the options that a scenario gives to a plugin.
 
-A type says which values are allowed, msgspec checks that, and `allowed_by` words it. The fields of Acked's own
-files are checked in the same way (`harness.scenario.fields`).
+A plugin declares its options as the fields of an `Options` subclass. `Options.read` uses msgspec to check the
+values against the field types, and `allowed_by` describes a type in words for error messages. The fields of
+Acked's own files are checked in the same way (see `harness.scenario.fields`).
 """
 
 import functools
@@ -35,17 +36,17 @@ class OptionField(Struct):
 
 
 class OptionSurvey(dict[str, Any]):
-    """Empty options that note what a plugin asks of them, so a listed default is always the one in use."""
+    """An empty mapping that records which options a plugin reads, so listings show the real defaults."""
 
     def __init__(self) -> None:
         self.fields: dict[str, OptionField] = {}
 
     def field(self, name: str) -> OptionField:
-        """Return the notes on an option."""
+        """Return the record of an option, and create it if necessary."""
         return self.fields.setdefault(name, OptionField(name))
 
     def get(self, name: str, default: Any = None) -> Any:
-        """Note the default of an option, and return it."""
+        """Record the default of an option, and return it."""
         self.field(name).default = msgspec.to_builtins(default, enc_hook=repr)
         return default
 
@@ -54,10 +55,10 @@ class OptionSurvey(dict[str, Any]):
 
 
 class Options(Struct, frozen=True):
-    """The base of a plugin's options. Each field of a subclass is one option.
+    """The base class of a plugin's options. Each field of a subclass is one option.
 
-    A field's type says which values are allowed, and `msgspec.Meta` adds bounds and the description that listings
-    show. A field without a default is required.
+    A field's type determines the allowed values. `msgspec.Meta` adds bounds, and the description that `acked list`
+    shows. A field without a default is required.
     """
 
     @classmethod
@@ -81,7 +82,7 @@ class PortOptions(Options, frozen=True):
     ports: Annotated[dict[str, Any], Meta(description="other TCP ports for the nodes, by their names")] = {}
 
     def chosen_ports(self, **defaults: int) -> dict[str, int]:
-        """Return a different TCP port for each name in `defaults`. Raises SettingError."""
+        """Return the TCP ports by name: `defaults`, overridden by the user's choices. Raises SettingError."""
         ports = {**defaults, **self.ports}
         for name, port in ports.items():
             if name not in defaults:
@@ -99,7 +100,7 @@ def is_port(value: object) -> bool:
 
 
 def allowed_by(declared: Any) -> str:
-    """Return the values of a simple type in words, such as "a whole number from 1 to 9". Other types give ""."""
+    """Describe the values of a simple type, as in "a whole number from 1 to 9". Return "" for other types."""
     kind, _ = _unwrapped(declared)
     noun = _NOUNS.get(type(kind), "")
     limits = {
@@ -130,7 +131,7 @@ def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
         name, (kind, _) = field.encode_name, _unwrapped(field.type)
         if choices := _choices(kind):
             raise SettingError(name, f"{name} cannot be {value!r}", choices) from error
-        if not (expected := allowed_by(field.type)) or " - at `" in str(error):  # the mistake may be inside
+        if not (expected := allowed_by(field.type)) or " - at `" in str(error):  # or a nested value is wrong
             raise SettingError(name, f"{name} cannot be {value!r}: {error}") from error
         allowed = ("true", "false") if isinstance(kind, inspect.BoolType) else ()
         raise SettingError(name, f"{name} is {expected}, not {value!r}", allowed) from error

@@ -1,15 +1,16 @@
-"""How `acked fuzz` and `acked verify` use a fault, a system and a backend.
+"""Records with which a fault, a system or a backend tells `acked fuzz` and `acked verify` how to use it.
 
-Both class attributes of a fault are optional. Its `needs` alone decide on which machines a search draws it.
+A fault takes part through two optional class attributes:
 
     class Crash(Fault):
         in_fuzzing = FuzzSpec()
         in_matrix = Column(variants=aimed_at("primary", "all"))
 
-A fault without them is injected only if a scenario names it. A third-party fault is generated only with
-`--fault`, so that installing a package does not change the scenario of a seed.
+A fault without these attributes is injected only if a scenario names it. Its `needs` determine the backends on
+which fuzzing generates it. A third-party fault is generated only if `--fault` names it, so that installing a
+package does not change the scenario that a seed generates.
 
-A planted bug is an edit of a system's source, together with the conditions that trigger it.
+A `Bug` describes a planted bug: an edit of a system's source code, and the conditions that trigger the bug.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,17 +24,17 @@ from harness.api.injection import Effect
 from harness.randomness import Draws
 
 ONE = ("primary", "primary", "replica", "holder", "slowest")
-"""The single-node roles that a search draws from. The primary has double weight."""
+"""The single-node targets that fuzzing chooses from. The primary has double weight."""
 
 MANY = ("all", "replicas", "majority", "minority")
-"""The multi-node roles that a search draws from."""
+"""The multi-node targets that fuzzing chooses from."""
 
 SOON_S = (0.02, 0.1, 0.3)
 """Crash durations that are shorter than a lease."""
 
 
 class InjectionSpec(Struct, frozen=True, kw_only=True):
-    """One injection. Without `for_s`, Acked chooses the duration."""
+    """The target, options and duration of one injection. If `for_s` is None, Acked chooses the duration."""
 
     target: str | None = None
     options: Mapping[str, Any] = {}
@@ -41,33 +42,31 @@ class InjectionSpec(Struct, frozen=True, kw_only=True):
 
 
 def draw_one_target(draws: Draws, nodes: int) -> InjectionSpec:
-    """Draw a strike of one node, without options."""
+    """Generate an injection that targets one random node and has no options."""
     return InjectionSpec(target=draws.choice(ONE))
 
 
 class FuzzSpec(Struct, frozen=True, kw_only=True):
-    """How a search draws a fault.
-
-    `injection` takes the draws and the number of nodes.
-    """
+    """Describes how fuzzing generates injections of a fault."""
 
     injection: Callable[[Draws, int], InjectionSpec] = draw_one_target
+    """Generates one injection from a random source and the number of nodes."""
     covered: bool = True
-    """Contracts cover the fault. They do not cover lying disks, where only other copies can help."""
+    """Contracts are expected to tolerate the fault. This is false for a disk that ignores flushes, for example."""
     crash: bool = False
-    """The fault can strike at a crash point."""
+    """The fault can be injected at a crash point."""
     operated: bool = False
     """The fault is generated only with manual failover."""
     own_target: bool = False
-    """A plan never aims the fault at the targets of another."""
+    """The fault always gets its own target, and never reuses the targets of another fault."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
-    """Draws options with which only the target can reach all other nodes."""
+    """Generates options that make the target a bridge: the only node that can reach all other nodes."""
     isolating: Mapping[str, Any] | None = None
-    """The options with which the target reaches its clients, but no other node."""
+    """The options that isolate the target from the other nodes, but not from its clients."""
 
 
 class Setup(Struct, frozen=True, kw_only=True):
-    """A generated scenario before its faults. It has a scenario's fields. `pace` multiplies the search's rate."""
+    """The fields of a generated scenario, except its faults. `pace` multiplies the fuzzer's rate of operations."""
 
     nodes: int
     settings: Mapping[str, Any]
@@ -80,10 +79,7 @@ class Setup(Struct, frozen=True, kw_only=True):
 
 
 class Wanted(Struct, frozen=True, kw_only=True):
-    """What the `Setup` of a seed must keep. None leaves the choice open.
-
-    `faults` are the faults that the user named. They are empty if the search chooses.
-    """
+    """The constraints that the `Setup` for one seed must satisfy. A field that is None may be chosen freely."""
 
     seed: int
     mode: Mode
@@ -91,12 +87,13 @@ class Wanted(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Any]
     workload: str | None
     faults: tuple[FuzzSpec, ...]
+    """The faults that the user named. Empty if the fuzzer chooses them."""
     effects: frozenset[Effect]
-    """What the seed's faults may do. Prefer the settings and the load under which that matters."""
+    """The possible effects of this seed's faults. Prefer settings and workloads that are sensitive to them."""
 
 
 class Variant(Struct, frozen=True, kw_only=True):
-    """One way to inject a fault: its options and its target (None: the fault's own default)."""
+    """One way to inject a fault: its options and its target. With None, the fault's default target is used."""
 
     label: str
     target: str | None = None
@@ -113,26 +110,26 @@ class Column(Struct, frozen=True, kw_only=True):
 
     variants: tuple[Variant, ...] = aimed_at("primary", "replica", "holder")
     seeded: bool = False
-    """The fault has the option `seed`, and each test case draws a value for it."""
+    """The fault has the option `seed`, and each test case generates a value for it."""
 
 
 class OwnFaultScenario(Struct, frozen=True, kw_only=True):
-    """A failure in which the primary is lost: `what` happens, and it `asks` a question.
-
-    `before` and `after` are faults by name. The first begin while the clients still write, and last until the
-    primary is lost. The others strike right after that loss, and heal before an operator promotes a replica.
-    """
+    """A fault scenario that an adapter adds to the matrix. It destroys the primary and promotes a replica."""
 
     what: str
+    """A description of what happens."""
     asks: str
+    """The question that the scenario answers."""
     before: Mapping[str, InjectionSpec] = {}
+    """Faults, by name, that begin while the clients are writing and last until the primary is destroyed."""
     after: Mapping[str, InjectionSpec] = {}
+    """Faults, by name, that begin right after the primary is destroyed and are healed before the promotion."""
 
 
 class Control(Struct, frozen=True):
-    """A mode that must lose acknowledged writes in the fault scenario `fault_scenario`, whatever its settings.
+    """A known-bad configuration: a mode that must lose acknowledged writes in `fault_scenario`, with any settings.
 
-    If it loses none, the fault had too little effect, and no other mode passes that scenario.
+    If the mode loses no writes, the faults were too weak to test anything, so no other mode passes the scenario.
     """
 
     fault_scenario: str
@@ -140,22 +137,23 @@ class Control(Struct, frozen=True):
 
 
 class DefaultMatrix(Struct, frozen=True, kw_only=True):
-    """What `acked verify` runs unless the user chooses. Empty `fault_scenarios` or `modes` mean all of them.
-
-    `why` tells the user why some are left out. If that only `saves_time`, a user's configuration meets them all.
-    `server_timeout_s` is the least timeout that a real database's clients need there. Where a fault takes
-    seconds to strike, a system's longest timeout must be at least `least_timeout_s`, and clients keep to a lower
-    `rate`.
-    """
+    """The part of the matrix that `acked verify` runs on a backend by default, and the timing that it needs."""
 
     fault_scenarios: tuple[str, ...] = ()
+    """The scenarios to run. Empty means all."""
     time_limit_s: float | None = None
     modes: tuple[Mode, ...] = ()
+    """The modes to run. Empty means all."""
     why: str = ""
+    """Explains to the user why some scenarios or modes are omitted."""
     saves_time: bool = False
+    """Scenarios are omitted only to save time, so a user's own configuration is still tested with all of them."""
     server_timeout_s: float = 0.0
+    """The minimum timeout that the clients of a real database need on this backend."""
     least_timeout_s: float = 0.0
+    """The minimum for a system's longest timeout, on a backend where faults take seconds to take effect."""
     rate: float | None = None
+    """A reduced rate of operations per second for such a backend."""
 
 
 BUG = "bug"
@@ -173,7 +171,7 @@ class Edit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Where:
-    """The scenarios in which a bug matters. An empty field allows any value."""
+    """The scenarios in which a planted bug can be triggered. An empty field allows any value."""
 
     modes: tuple[Mode, ...] = ()
     nodes: int | None = None
@@ -183,15 +181,14 @@ class Where:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bug:
-    """A defect to plant.
-
-    `summary` says what the system does wrong. `needs` names the faults that trigger the bug.
-    `report` is the URL of a report of the same bug in another system.
-    """
+    """A bug that can be planted in a system, to test that Acked finds it."""
 
     name: str
     summary: str
+    """What the system does wrong."""
     edits: tuple[Edit, ...]
     where: Where = field(default_factory=Where)
     needs: tuple[str, ...] = ()
+    """The faults that trigger the bug."""
     report: str | None = None
+    """The URL of a report of the same bug in another system."""

@@ -1,16 +1,16 @@
-"""Failover for systems that have one primary and can't replace it themselves.
+"""A failover manager for systems that have one primary and cannot replace it by themselves.
 
-An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does the work of a failover manager:
+An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does the rest:
 
-1. Watch: ask the primary for its position several times a second, over the clients' network.
-2. Fence: kill the old primary, so that it acknowledges nothing more. A fault can put that off (`leave_alone`).
-3. Choose: detach the replicas and take the one with the longest log. Enough replicas must answer to include one
-   holder of every acknowledged write. A replica counts once it has caught up with the current primary.
+1. Monitor: ask the primary for its log position several times a second, over the clients' network.
+2. Fence: if it stops answering, kill it so that it acknowledges no more writes. `leave_alone` postpones this.
+3. Choose: detach the replicas and select the one with the longest log. So many replicas must answer that every
+   acknowledged write is on at least one of them. Only replicas that have caught up with the primary are counted.
 4. Promote that replica.
 5. Rejoin: replicas whose log is a prefix of the new primary's log follow it. All other nodes are cloned again.
 
-A switchover fences in another way. The old primary stops acknowledging, and its successor receives the rest of its
-log. The old primary then follows without a clone.
+In a switchover, the old primary is not killed. It stops acknowledging writes, sends the rest of its log to its
+successor, and then follows the successor without being cloned.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ _RETRY_S = 0.5
 
 
 class ReplicatedServer(Protocol):
-    """The server of one node. A method that fails raises NodeError, and may be called again."""
+    """The server on one node. A method raises NodeError if it fails, and may then be called again."""
 
     machine: Machine
 
@@ -49,13 +49,13 @@ class ReplicatedServer(Protocol):
         """Give the stopped server a copy of the primary's data, or no data if it fetches its own copy."""
 
     async def position(self) -> int:
-        """Return the end of the log that the server would have as the primary. Wait about a second at most."""
+        """Return the end of the log that the server would have if promoted. Take at most about a second."""
 
     async def detach(self) -> None:
         """Stop receiving from the old primary, so that the position no longer changes."""
 
     async def promote(self) -> None:
-        """Accept writes, with everything received applied. Also called after each start of a primary."""
+        """Apply all received entries and begin to accept writes. Also called after each start of a primary."""
 
     async def follow(self, primary: Machine) -> None:
         """Replicate from `primary`. Also called after each start of a replica."""
@@ -65,7 +65,7 @@ class Demotable(Protocol):
     """A `ReplicatedServer` that can hand over in a switchover."""
 
     async def demote(self, successor: Machine) -> int:
-        """Stop acknowledging writes, and return the final position. The server may shut down for that.
+        """Stop acknowledging writes, and return the final log position. The server may shut down to do so.
 
         If the switchover fails, `promote` undoes this.
         """
@@ -74,8 +74,9 @@ class Demotable(Protocol):
 class _Member:
     """One node, and the task that brings it into its role.
 
-    An idle process, the marker, runs beside the server. Faults kill and pause the marker with everything else. So
-    the group knows when to leave a machine alone, and the engine regards a node as up while it waits for a clone.
+    An idle marker process runs next to the server, and faults kill or pause it together with the server. The
+    marker tells the group whether a fault is active on the machine. It also makes the engine treat the node as up
+    while the server is stopped for cloning.
     """
 
     def __init__(self, server: ReplicatedServer) -> None:
@@ -85,7 +86,7 @@ class _Member:
         self.needs_clone = False
         self.caught_up = False
         self.log_start = 0  # a clone may be unable to serve the log before this position
-        self.led = 0  # the epoch in which the data on its disk was the primary's, if it was
+        self.led = 0  # the epoch in which this disk belonged to the primary, or 0
         self.left_alone = False
         self.problem = ""
         self.joining: asyncio.Task[None] | None = None
@@ -98,7 +99,7 @@ class _Member:
 
     @property
     def stale(self) -> bool:
-        """Whether it goes on as the primary, although it has been replaced."""
+        """Whether the node still acts as primary although it has been replaced."""
         return self.left_alone and self.needs_clone and bool(self.led)
 
     async def boot(self) -> None:
@@ -111,7 +112,7 @@ class _Member:
         if self._process is None:
             await self.server.kill()  # an interrupted start may have left a process
             self._process = await self.server.start(primary)
-            if not self._process:  # each failover would kill the replicas to start them again
+            if not self._process:  # otherwise every failover would kill and restart the replicas
                 raise UsageError(f"`start` of {type(self.server).__name__} must return the process")
 
     async def kill(self) -> None:
@@ -138,7 +139,7 @@ class _Member:
 
     async def hand_over(self, successor: "_Member") -> int:
         """Demote the server, wait until the successor has all its log, and return that position."""
-        process, self._process = self._process, None  # a shutdown must not give up the node
+        process, self._process = self._process, None  # if `demote` shuts the server down, the node stays up
         try:
             async with asyncio.timeout(WAIT_S):
                 await successor.reach(end := await cast(Demotable, self.server).demote(successor.machine))
@@ -192,7 +193,7 @@ class _Member:
             await asyncio.sleep(_POLL_S)
 
     async def _watch_processes(self, marker: Process) -> None:
-        """Give up the node when the marker or the server ends: only the engine may start it again."""
+        """Mark the node as down when the marker or the server exits. Only the engine may start it again."""
         while marker.returncode is None and (self._process is None or self._process.returncode is None):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S):
@@ -203,17 +204,18 @@ class _Member:
 
 
 class ReplicaGroup:
-    """A primary and its replicas. A system passes on `start`, `form`, `promote`, `compare` and `disconnect`.
+    """Manages a primary and its replicas.
 
-    The first server is the first primary. If the contract's failover is automatic, the group replaces a primary
-    that has not answered for `silence_s`. Clients connect to `primary`; `epoch` rises with each promotion.
+    An adapter delegates its methods `start`, `form`, `promote`, `compare` and `disconnect` to the group. The first
+    server is the initial primary. If the contract's failover is automatic, the group replaces a primary that has
+    not answered for `silence_s`. Clients connect to the node `primary`. `epoch` increases with each promotion.
     """
 
     OPERATOR: Final = "Acked's operator"
-    """Who carries out a switchover by the manual (`System.switchover_by`)."""
+    """The value of `System.switchover_by` if the group performs the manual steps of a switchover."""
 
     MARKER: Final = "node-marker"
-    """The idle process beside each server. A `System.stop` that does not signal all processes must end it, too."""
+    """The name of the idle process next to each server. `System.stop` must also end this process."""
 
     def __init__(
         self, servers: Iterable[ReplicatedServer], contract: Contract, *, silence_s: float = 2.0
@@ -242,7 +244,7 @@ class ReplicaGroup:
         return self._members[node].caught_up
 
     def joining(self) -> tuple[str, ...]:
-        """Return the nodes that are still taking up their role (`NodeStatus.joining`)."""
+        """Return the nodes that are still starting or catching up (`NodeStatus.joining`)."""
         return tuple(
             name for name, member in self._members.items() if member.joining and not member.joining.done()
         )
@@ -252,7 +254,7 @@ class ReplicaGroup:
         return "; ".join(member.problem for member in self._members.values() if member.problem)
 
     async def start(self, node: str) -> None:
-        """Start the node of this name in its current role. A node that needs a clone gets it in the background."""
+        """Start a node in its current role. If the node must be cloned first, that happens in the background."""
         member = self._members[node]
         async with self._lock:
             await member.boot()
@@ -272,34 +274,34 @@ class ReplicaGroup:
             self._watcher = asyncio.create_task(self._watch())
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Return how far `one` is ahead of `other`; None if one of the logs may have diverged."""
+        """Return how far `one` is ahead of `other`, or None if one of the logs may have diverged."""
         first, second = self._members[one], self._members[other]
         if first.needs_clone or second.needs_clone:
             return None
         return await first.server.position() - await second.server.position()
 
     async def promote(self, node: str) -> None:
-        """Fail over to `node`, however far behind it is. Raises OperationFailed if it can't be promoted."""
+        """Fail over to `node`, however far behind it is. Raises OperationFailed if it cannot be promoted."""
         await self._move_to(node, planned=False)
 
     async def switch_over(self, node: str) -> None:
-        """Let a `Demotable` primary hand over to `node`. Raises OperationFailed if it keeps its role."""
+        """Make a `Demotable` primary hand over to `node`. Raises OperationFailed if the primary keeps its role."""
         require_methods(self._members[node].server, Demotable)
         await self._move_to(node, planned=True)
 
     def leave_alone(self, *nodes: str) -> None:
-        """Neither watch nor fence these nodes until `take_back`. A replaced primary keeps its old role."""
+        """Stop monitoring and fencing these nodes until `take_back`. A replaced primary still acts as primary."""
         for node in nodes:
             self._members[node].left_alone = True
 
     async def detach(self, replicas: Iterable[str]) -> None:
-        """Detach replicas from a primary that is left alone, so that no log grows after it has been compared."""
+        """After `leave_alone` of the primary, detach the replicas so that no log grows after the comparison."""
         async with self._lock:
             if self._members[self.primary].left_alone:
                 await together(self._members[node].detach() for node in replicas)
 
     async def take_back(self, node: str) -> bool:
-        """End `leave_alone`. Return whether the node had been replaced, and so is stopped and cloned now."""
+        """Undo `leave_alone`. Return True if the node is a replaced primary, which is now stopped and cloned."""
         member = self._members[node]
         async with self._lock:
             if replaced := member.stale:
@@ -349,7 +351,7 @@ class ReplicaGroup:
             epoch = self.epoch
             try:
                 async with asyncio.timeout(self._silence_s):
-                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - that is its silence
+                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - counts as no answer
                         await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)
             except TimeoutError:
@@ -416,7 +418,7 @@ class ReplicaGroup:
 
 
 async def _cancel(task: "asyncio.Task[None] | None") -> None:
-    """Cancel a task. If a defect of the adapter had ended the task, raise PluginError."""
+    """Cancel a task. Raise PluginError if a bug in the adapter had already ended the task."""
     error = await cancel_and_wait(task) if task else None
     if error is not None and not isinstance(error, NodeError):
         raise PluginError(f"the adapter's failover ended with {type(error).__name__}: {error}") from error

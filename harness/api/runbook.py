@@ -1,9 +1,10 @@
 """Decides when a cluster needs an operator, and lists the operator's steps.
 
-A cluster that has what its contract requires for an election must elect a primary without help. The run and the
-liveness checker both use this module, so they agree on whether an operator was needed.
+If the remaining nodes meet the contract's requirements for an election, the cluster must elect a primary without
+help. The run and the liveness checker both use this module, so they agree on whether an operator was needed.
 
-A node whose disk was hit by a fault does not count in an election until its `NodeStatus.counts` is true again.
+A node whose disk was affected by a fault does not count in an election until its `NodeStatus.counts` is true
+again.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -17,7 +18,7 @@ STEPS = (
     "read the log of every node that can be reached",
     "force the promotion of the most advanced node",
 )
-"""What the operator does if the cluster can't elect a primary."""
+"""What the operator does if the cluster cannot elect a primary."""
 
 PROMOTE = "promote"
 """The fault name of a promotion, by the runbook or by a scenario."""
@@ -36,36 +37,36 @@ def reason(
     *,
     counted: Collection[str] = (),
 ) -> str | None:
-    """Return why a cluster without a primary needs an operator; None if it must elect one itself.
+    """Return why a cluster without a primary needs an operator, or None if it must elect a primary by itself.
 
-    `events` are the reports so far. `counted` are the nodes whose `NodeStatus.counts` is true.
+    `events` are the node events so far. `counted` are the nodes whose `NodeStatus.counts` is true.
     """
     if contract.failover.kind is Failover.MANUAL:
-        return "only an operator makes a primary"
+        return "only an operator can promote a node"
     failed = struck(injections, (*RUINS, Effect.DISK_FAILED))
     if contract.copies.quorum_shrinks and any(injection.compared for injection in injections):
         return "no member had a quorum"
     if contract.copies.quorum_shrinks and (unable := struck(injections, (Effect.DISK_FAILED,))):
-        return f"the disk of {', '.join(unable)} failed, and a member that can't apply a write leaves the cluster"
+        return f"the disk of {', '.join(unable)} failed, and a member that cannot apply a write leaves the cluster"
     if contract.copies.resync_invalidates_copy and failed and set(counted).isdisjoint(contract.nodes):
-        return f"faults struck the disk of {', '.join(failed)}, and no node is sure to have a whole copy"
+        return f"faults affected the disk of {', '.join(failed)}, and no node is sure to have a complete copy"
     gone = tuple(node for node in struck(injections, RUINS) if node not in counted)
     if not gone:
         return None
     left = set(contract.nodes).difference(gone).union(counted)
     if contract.copies.degrades and not left.issubset(counted):
-        return f"faults struck the disk of {', '.join(gone)}, which may have been the only one in sync"
+        return f"faults affected the disk of {', '.join(gone)}, which may have been the only node in sync"
     if contract.failover.refuses_lagging_replicas:
-        return f"faults struck the disk of {', '.join(gone)}, and the others may lag too far to be promoted"
+        return f"faults affected the disk of {', '.join(gone)}, and the other nodes may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
         powerless = left.intersection(struck(injections, (Effect.MEMORY_LOST,))).difference(counted)
         if contract.elects(left, last=last, doubtful=powerless):
             return None
         return (
-            f"faults struck the disk of {', '.join(gone)} and the power of {', '.join(sorted(powerless))}: "
-            "they may have been the holders"
+            f"faults affected the disk of {', '.join(gone)} and the power of {', '.join(sorted(powerless))}: "
+            "they may have had the only copies of a write"
         )
-    return f"too few members are sure to have kept their disks: faults struck those of {', '.join(gone)}"
+    return f"too few members are sure to have kept their data: faults affected the disk of {', '.join(gone)}"
 
 
 def struck(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:

@@ -17,10 +17,10 @@ from harness.api.system import Timeout
 from harness.errors import NodeError, OperationFailed, SettingError
 
 ANSWER_S = 2.0
-"""How long a node may take to answer a request of the operator."""
+"""How long a node may take to answer an administrative request."""
 
 WAIT_S = 20.0
-"""How long the operator waits for a command to take effect."""
+"""How long to wait for an administrative command to take effect."""
 
 T = TypeVar("T")
 Parameter = str | int | float
@@ -28,12 +28,12 @@ Parameter = str | int | float
 
 FAILOVER_AFTER_S = 2.0
 FailoverAfter = Annotated[
-    float, Meta(gt=0, lt=3600, description="how long the primary may be silent before it is replaced")
+    float, Meta(gt=0, lt=3600, description="how long the primary may be unresponsive before it is replaced")
 ]
 
 
 def failover_timeouts(failover: str, after_s: float) -> tuple[Timeout, ...]:
-    """Return the timeout `failover_after_s`, unless only an operator replaces the primary."""
+    """Return the timeout `failover_after_s`, or no timeout if failover is manual."""
     return () if failover == "manual" else (Timeout("failover_after_s", after_s, 1),)
 
 
@@ -46,7 +46,7 @@ class ServerOptions(PortOptions, frozen=True):
 
 
 def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict[str, Parameter]:
-    """Return the setting `parameters`. The adapter sets the `reserved` parameters itself, so they are refused."""
+    """Return the setting `parameters`. Raises SettingError for a `reserved` name, which only the adapter sets."""
     for name, value in options.parameters.items():
         check_parameter(str(name), value, reserved)
     return dict(options.parameters)
@@ -55,9 +55,10 @@ def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict
 def describe_given(
     given: Mapping[str, object], *, presets: Mapping[str, object], defaults: Mapping[str, object]
 ) -> Sequence[ServerSetting]:
-    """Implement `System.settings` for a server that can't be asked, from what it was `given` by the scenario.
+    """Implement `System.settings` for a server that cannot be queried for its settings.
 
-    Acked's `presets` count next. `defaults` has the documented defaults of what bears on durability.
+    The values `given` by the scenario override Acked's `presets`, which override the `defaults`. Pass the server's
+    documented defaults for the settings that affect durability.
     """
     layers = {"the server's default": defaults, "Acked's preset": presets, "the scenario": given}
     settings = {
@@ -81,7 +82,7 @@ def check_parameter(name: str, value: object, reserved: Collection[str]) -> None
 def timeout_s(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: str = "0"
 ) -> float:
-    """Return a server's timeout in seconds. A number without a unit counts in `unit_s`. Raises SettingError."""
+    """Return a server's timeout in seconds. A bare number is a multiple of `unit_s`. Raises SettingError."""
     value = str(parameters.get(name, default))
     units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
     if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
@@ -92,7 +93,7 @@ def timeout_s(
 def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
 ) -> Timeout:
-    """Return one of the `parameters` as a timeout, whatever the spelling of its name. Raises SettingError."""
+    """Return one of the `parameters` as a `Timeout`, however its name is spelled. Raises SettingError."""
     spelled = (
         each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
     )
@@ -108,7 +109,7 @@ def endpoint(machine: Machine, port: int) -> str:
 
 
 def cannot_connect(server: str, error: BaseException) -> OperationFailed:
-    """Return the failure of a connect, with its reason. Drivers tend to hide the reason in a cause."""
+    """Return the error to raise for a failed connection. It quotes the root cause, which drivers tend to hide."""
     while error.__cause__ is not None:
         error = error.__cause__
     # asyncio replaces the usual words for a refused connection by "Connect call failed".
@@ -117,7 +118,7 @@ def cannot_connect(server: str, error: BaseException) -> OperationFailed:
 
 
 async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
-    """Run a command and return its output; raises NodeError if the command fails."""
+    """Run a command and return its output. Raises NodeError if the command fails."""
     done = await machine.run(argv, stdin=stdin)
     if done.returncode != 0:
         reason = " ".join(done.stderr.decode(errors="replace").split()) or f"status {done.returncode}"
@@ -126,9 +127,9 @@ async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
 
 
 async def write_file(machine: Machine, path: str, text: str) -> None:
-    """Write a file so that it survives a power cut. Other files are not flushed: that would hide losses."""
+    """Write a file so that it survives a power cut. Other files are not flushed, as that would hide losses."""
     if (await machine.run(["cmp", "-s", "-", path], stdin=text.encode())).returncode == 0:
-        return  # on ext4, even this one flush would commit the names of the server's files
+        return  # on ext4, even this flush would make the directory entries of the server's files durable
     await output_of(machine, "mkdir", "-p", str(PurePosixPath(path).parent))
     await output_of(machine, "dd", f"of={path}", "conv=fsync", stdin=text.encode())
 
@@ -145,7 +146,7 @@ async def asking(node: str, *errors: type[Exception]) -> AsyncIterator[None]:
 
 
 async def until(what: str, attempt: Callable[[], Awaitable[T]], *, timeout_s: float | None = WAIT_S) -> T:
-    """Repeat `attempt` while it returns a false value or raises NodeError; raises NodeError after `timeout_s`."""
+    """Call `attempt` until it returns a true value, ignoring NodeErrors. Raises NodeError after `timeout_s`."""
     last_error = ""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
@@ -156,4 +157,4 @@ async def until(what: str, attempt: Callable[[], Awaitable[T]], *, timeout_s: fl
                 except NodeError as error:
                     last_error = f" ({error})"
                 await asyncio.sleep(0.2)
-    raise NodeError(f"waited in vain for {what}{last_error}")
+    raise NodeError(f"timed out waiting for {what}{last_error}")

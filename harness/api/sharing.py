@@ -1,7 +1,7 @@
-"""Values that the runs of one command make once and then share, such as an initialized database.
+"""A cache for values that the runs of one command can share, such as an initialized database.
 
-Each run has a process of its own. So the values are files in a temporary directory, which only this user can read,
-and which ends with the command. A full disk only ends the sharing: each run can make the values itself.
+Each run has its own process, so the values are stored as files in a private temporary directory that is removed
+when the command ends. A full disk is not an error, because each run can also compute the values itself.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ _DIRECTORY = "ACKED_SHARED_DIRECTORY"
 
 @contextlib.contextmanager
 def share() -> Iterator[None]:
-    """Share values among the processes that start before the block ends. An inner block changes nothing."""
+    """Share values among the processes that start inside the `with` block. A nested block has no effect."""
     if is_on():
         yield
         return
@@ -31,19 +31,19 @@ def share() -> Iterator[None]:
 
 
 def is_on() -> bool:
-    """Return whether another run may use what this one keeps."""
+    """Return whether sharing is enabled, so that other runs can use the values that this run stores."""
     return _DIRECTORY in os.environ
 
 
 def recall(key: str) -> bytes | None:
-    """Return the value that a run has kept under `key`, if any."""
+    """Return the value that a run has stored under `key`, if any."""
     with contextlib.suppress(OSError):
         return _file(key).read_bytes() if is_on() else None
     return None
 
 
 def keep(key: str, value: bytes) -> bytes:
-    """Offer a value to the other runs, and return the one that counts. The first offer wins."""
+    """Store a value for the other runs. If another run stored one first, return that value instead of `value`."""
     if is_on():
         with contextlib.suppress(OSError), tempfile.NamedTemporaryFile(dir=_file(key).parent) as draft:
             draft.write(value)

@@ -1,6 +1,7 @@
 """The base class of adapters, and the records that its methods exchange with Acked.
 
-Acked finds an adapter by its entry point (group `acked.systems`) or by path (`./mine.py:MySystem`).
+An adapter is a subclass of `System` that tells Acked how to start a database, how to talk to it, and what it
+guarantees. Acked finds an adapter by its entry point (group `acked.systems`) or by path (`./mine.py:MySystem`).
 """
 
 import asyncio
@@ -29,75 +30,77 @@ from harness.randomness import Draws
 from harness.tasks import together
 
 MOST_ADVANCED = "most-advanced"
-"""The role of the replica with the most data after the primary has died."""
+"""The fault target that selects the replica with the most data after the primary has crashed."""
 LEAST_ADVANCED = "least-advanced"
-"""The role of the replica with the least data."""
+"""The fault target that selects the replica with the least data."""
 OPERATOR_WAITS = "the operator waits for"
-"""Begins the reason why no replica is a safe `SUCCESSOR`."""
+"""The start of the error message that is used when no replica is a safe `SUCCESSOR`."""
 SUCCESSOR = "successor"
-"""The role of the replica that may safely replace a primary which still has its disk."""
+"""The fault target that selects a replica which can safely replace a primary whose disk is intact."""
 
 STATUS_S = 3.0
 """The timeout of `System.status`."""
 
 
 class SystemConfig(Struct, frozen=True, kw_only=True):
-    """The scenario's input for a system. The system must refuse unknown `settings`.
-
-    `nodes` are the machine names, in order. Use `seed` for any random choice. Only a `ConfigurableSystem`
-    gets a `configuration`.
-    """
+    """The parts of a scenario that an adapter receives."""
 
     mode: Mode
     nodes: tuple[str, ...]
+    """The names of the machines, in order."""
     settings: Mapping[str, Any]
+    """The scenario's settings. The adapter must reject unknown names."""
     seed: int
+    """Use this seed for any random choice."""
     configuration: Configuration | None = None
+    """The user's own configuration. Only a `ConfigurableSystem` receives one."""
 
 
 class Role(enum.StrEnum):
-    """What a node says it is."""
+    """The role that a node reports for itself."""
 
     PRIMARY = "primary"
-    """It leads, and takes writes now."""
+    """The node is the leader and currently accepts writes."""
     REPLICA = "replica"
-    """It holds data, and follows a primary or waits for one."""
+    """The node stores data, and follows a primary or waits for one."""
     WITNESS = "witness"
-    """It votes, and holds no data."""
+    """The node votes in elections, but stores no data."""
     UNKNOWN = "unknown"
-    """Anything else, such as a candidate or a node that still loads its data."""
+    """Any other state, such as a candidate or a node that is still loading its data."""
 
 
 class NodeStatus(Struct, frozen=True, kw_only=True):
-    """A node's current view of itself. Leave an offset None if the system has no such offset.
-
-    A primary fills `replicas` with the offset that each replica has confirmed, and sets `degraded` while it
-    requires fewer copies than its mode. `counts` says whether an election may rely on the node's log, which is
-    false after a wipe, for example. `note` says what the node is waiting for. `applied` counts only what reads
-    can show. `joining` names the nodes, this one or others, that have no offset because they still fetch or load
-    their data. A primary that waits for certain replicas, and not for just any, names them as `awaited`.
-    A node `needs_operator` while it has no quorum and may never find one. Once all nodes have said so for ten
-    seconds, Acked forces the promotion of the most advanced.
-    """
+    """A node's current view of itself. Only `role` is required. Leave an offset None if the system lacks it."""
 
     role: Role
     epoch: int = 0
+    """A number that increases with each new primary, like Raft's term."""
     flushed: int | None = None
+    """The offset up to which the node's log is on disk."""
     applied: int | None = None
+    """The offset up to which writes are visible to reads."""
     replicas: Mapping[str, int] = {}
+    """On a primary: the offset that each replica has confirmed."""
     degraded: bool = False
+    """On a primary: it currently requires fewer copies than its mode guarantees."""
     counts: bool | None = None
+    """Whether an election may rely on the node's log. This is false after its disk was wiped, for example."""
     joining: tuple[str, ...] = ()
+    """The nodes, possibly including this one, that have no offset while still fetching or loading data."""
     awaited: tuple[str, ...] = ()
+    """On a primary: the specific replicas that must confirm a write. Empty if any replica will do."""
     needs_operator: bool = False
+    """The node has no quorum and may never regain one by itself. When all nodes have reported this for ten
+    seconds, Acked forces the promotion of the most advanced node."""
     note: str = ""
+    """What the node is waiting for."""
 
 
 class Timeout(Struct, frozen=True):
-    """A timeout that changes who acknowledges writes or who leads.
+    """A timeout after which the system may change its primary, or the replicas that must confirm a write.
 
-    With `unit_s`, `name` is a setting that counts in that unit, such as `parameters.timeout`. Acked can then
-    shorten it.
+    If `unit_s` is given, `name` must be a setting, such as `parameters.timeout`, and `unit_s` is the unit of that
+    setting in seconds. Acked can then shorten the timeout.
     """
 
     name: str
@@ -106,20 +109,20 @@ class Timeout(Struct, frozen=True):
 
 
 class ServerOrigin(Struct, frozen=True, kw_only=True):
-    """Where a server came from.
-
-    `program` is its path on the machine, and `sha256` the hash of that file. `package_sha256` is the hash of the
-    package that `source` names, if Acked has fetched that package.
-    """
+    """Identifies the server binary that was tested."""
 
     source: str
+    """Where the binary came from, such as a package."""
     program: str
+    """The path of the binary on the machine."""
     sha256: str
+    """The hash of the binary."""
     package_sha256: str | None = None
+    """The hash of the package, if Acked downloaded it."""
 
 
 class Inspection(Struct, frozen=True, kw_only=True):
-    """What the tool `by` found in a node's files: a line for each piece of `damage`."""
+    """The result of checking a node's files. `by` names the tool, and `damage` has one line for each problem."""
 
     by: str
     damage: tuple[str, ...] = ()
@@ -131,24 +134,25 @@ class Client(Protocol):
     The client needs a coroutine method for each operation that the workload uses. A method returns a `Reply`, or
     raises OperationFailed for a definite failure. Any other exception leaves the outcome unknown.
 
-    - `append(key, element)` adds to a list, `add(key, element)` to a set, and `put(key, value)` writes a register.
-    - `get(key)` reads as an application does. It fails on a node that can't answer for the primary.
-    - `cas(key, old, new)` replies whether it changed the value.
-    - `increment(key, by)` replies with the new value.
-    - `txn([(f, key, value), ...])` runs puts, adds, appends, increments and gets, and fills in the gets.
-    - `peek(keys)` replies with this node's values, however stale. With `txn`, they must be one snapshot.
-    - `get_within(key, max_lag_ms)` reads from this node, and fails if the node may lag more than that.
+    - `append(key, element)` adds to a list, `add(key, element)` to a set, and `put(key, value)` sets a register.
+    - `get(key)` reads as an application would. It must fail on a node that cannot answer for the primary.
+    - `cas(key, old, new)` returns whether it changed the value.
+    - `increment(key, by)` returns the new value.
+    - `txn([(f, key, value), ...])` runs the steps as a transaction, and returns them with the value of each `get`.
+    - `peek(keys)` returns this node's values, even if stale. If the client has `txn`, they must be one snapshot.
+    - `get_within(key, max_lag_ms)` reads from this node, and fails if the node may lag by more than `max_lag_ms`.
     """
 
     async def close(self) -> None:
-        """Drop the connection; never raises."""
+        """Close the connection. This method must not raise."""
 
 
 class System(Plugin):
     """The base class of an adapter, which tells Acked how to run a replicated system.
 
-    Every verdict rests on `modes`, `ports`, `timeouts`, `contract`, `start`, `status` and `client`, so these
-    have no default. Set an attribute on the class or in `__init__`. Never block the event loop.
+    An adapter must define `modes`, `ports`, `timeouts`, `contract`, `start`, `status` and `client`. They have no
+    defaults, because every verdict depends on them. Attributes can be set on the class or in `__init__`. Methods
+    must never block the event loop.
     """
 
     entry_point_group = "acked.systems"
@@ -156,22 +160,23 @@ class System(Plugin):
     # Required
 
     modes: Collection[Mode]
-    """The modes that the system has. Set this on the class. Acked refuses all other modes."""
+    """The replication modes that the system supports. Set this on the class. Acked rejects all other modes."""
 
     ports: Mapping[str, int]
-    """All TCP ports on which a node may listen, by name. Acked keeps the run away from other servers on them."""
+    """All TCP ports on which a node may listen, by name. Acked checks that no other server uses them."""
 
     timeouts: tuple[Timeout, ...]
-    """Every timeout that changes who acknowledges writes or who leads, or `()`. Failures outlast them.
+    """Every timeout after which the system may change its primary or its required replicas, or `()` if none.
 
-    A loss behind a timeout that is missing here stays hidden. List a lease and an election first.
+    Acked makes faults last longer than these timeouts. If you omit one, Acked cannot find losses that occur only
+    after it expires. List lease and election timeouts first.
     """
 
     def __init__(self, config: SystemConfig) -> None:
-        """Refuse a mode that the system lacks, and keep `self.config`.
+        """Check that the system supports the mode, and store `self.config`.
 
-        Call this first. Then read `config.settings`, or raise SettingError. Leave files and sockets to `setup`,
-        because Acked also builds the system to judge a recorded run.
+        In a subclass, call this first. Then read `config.settings`, and raise SettingError if one is invalid. Open
+        files and sockets only in `setup`, because Acked also creates the adapter to check a recorded run.
         """
         if not (modes := tuple(getattr(self, "modes", ()))):
             raise UsageError(
@@ -191,20 +196,20 @@ class System(Plugin):
 
     @abstractmethod
     async def start(self, machine: Machine) -> None:
-        """Start one node, without waiting for it: at first, and again after a kill, a power cut or a lost disk."""
+        """Start one node without waiting for it. Also called to restart it after a kill, a power cut or a wipe."""
 
     @abstractmethod
     async def status(self, node: str) -> NodeStatus:
-        """Ask a node for its role and offsets. NodeError, OperationFailed and OSError mean that it is silent.
+        """Ask a node for its role and offsets. Raise NodeError, OperationFailed or OSError if it does not answer.
 
-        Acked asks four times a second, and cancels a call after three seconds. Calls may overlap.
+        Acked calls this four times a second, and cancels a call after three seconds. Calls may overlap.
         """
 
     @abstractmethod
     def client(self, node: str) -> Client:
-        """Return a new client that talks only to `node`. It connects at its first operation."""
+        """Return a new client that talks only to `node`. The client should connect at its first operation."""
 
-    # Start and end
+    # Setup and teardown
 
     @cached_property
     def name(self) -> str:
@@ -215,115 +220,119 @@ class System(Plugin):
     """The size of each machine's disk in MiB, unless the scenario sets one."""
 
     key_bytes: int = 0
-    """A length of keys that the clients can store. `disk-fills` pads its keys to it, to use up spare room."""
+    """A key length in bytes that the system accepts. `disk-fills` pads keys to it to fill the disk sooner."""
 
     async def setup(self, cluster: Cluster) -> None:
-        """Prepare the machines, once, before anything runs. From now on, `self.machines` has them by name."""
+        """Prepare the machines. Called once, before any node starts. `self.machines` is available from here on."""
 
     async def form(self) -> None:
-        """Join the nodes and create the clients' table, once, after the first `start` on every machine.
+        """Form the cluster and create the clients' table. Called once, after the first `start` on every machine.
 
-        The servers may not answer yet. Afterwards, Acked waits until every node has its role and the first write.
+        The servers may not be answering yet. Afterwards, Acked waits until every node has a role and has received
+        the first write.
         """
 
     async def disconnect(self) -> None:
-        """Close the adapter's own connections within a few seconds. It may run twice, or without `setup`."""
+        """Close the adapter's own connections within a few seconds. May be called twice, or without `setup`."""
 
     # Clients
 
     client_class: type | None = None
-    """The class of the clients. With it, Acked refuses a workload that they lack before it starts anything."""
+    """The class of the clients. If set, Acked rejects a workload with unsupported operations before the run."""
 
     reusable_clients: bool = False
-    """A client stays usable after a timeout has cancelled its call. A scenario's `keep_clients` needs that."""
+    """Whether a client remains usable after a timeout has canceled its call. `keep_clients` requires this."""
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Return the node that gets a client's next operation, unless the workload names a node.
+        """Return the node that receives a client's next operation. Not called if the workload names a node.
 
-        By default a client stays with its node until an operation fails there, or until the node's `status` is no
-        longer primary. It then goes to the newest primary. `current` has answered the client's last operation.
-        `turn` is the client's number plus its failed operations, which can spread clients over the nodes.
+        `current` is the node that answered the client's last operation, if any. `turn` is the client's number plus
+        the number of its failed operations; use it to spread clients over the nodes. By default, a client stays on
+        its node until an operation fails or the node is no longer primary, and then moves to the newest primary.
         """
         statuses = self._last_statuses
         if current in statuses and statuses[current].role is Role.PRIMARY:
             return current
         if (primary := primary_of(statuses)) is None:
-            raise OperationFailed("no node says that it is the primary")
+            raise OperationFailed("no node reports that it is the primary")
         return primary
 
     def routed_client(self, process: int) -> Client:
-        """Return a client that follows `route`. Replace this to test a driver that finds the primary itself."""
+        """Return a client that follows `route`. Override this to test a driver that finds the primary itself."""
         return RoutedClient(self.client, self.route, process)
 
-    # What operators do
+    # Operator actions
 
     pinned: Collection[str] = ()
-    """The nodes that the fault `pin-clients` keeps from the operator. A replaced primary keeps its old role."""
+    """The nodes that the adapter must not fence or reconfigure, because the fault `pin-clients` is active on them.
+    A replaced primary among them keeps acting as primary."""
 
     async def stop(self, node: str) -> None:
-        """Ask a node's server to shut down, as its service unit does. Acked waits for the end of its processes.
+        """Ask a node's server to shut down, as its service unit would. Acked waits until its processes exit.
 
         By default SIGTERM goes to all processes, or to the first of the `database_processes`.
         """
         await self.machines[node].terminate(*self.database_processes[:1])
 
     async def upgrade(self, node: str) -> str:
-        """Give a node another release after a `stop`, and return its version. By default the release stays."""
+        """Install another release on a stopped node, and return its version. By default nothing is changed."""
         return ""
 
     async def switch_over(self, node: str) -> None:
-        """Make the living primary hand over to `node`, as the manual says. Without this, Acked offers none.
+        """Make the running primary hand over to `node`, following the system's documented procedure.
 
-        Raise OperationFailed if the primary surely keeps its role, and NodeError if that is unknown. No write may
-        be lost, unless the contract has a `lossy_switchover`.
+        Raise OperationFailed if the primary certainly kept its role, and NodeError if the outcome is unknown. No
+        write may be lost unless the contract has `lossy_switchover`. Without this method, Acked tests no
+        switchover.
         """
         raise NotImplementedError
 
     switchover_by: str = "the adapter"
-    """Who carries out `switch_over`, for the report: the system's own command, or "Acked's operator"."""
+    """Who performs `switch_over`, as shown in the report: the system's own command, or "Acked's operator"."""
 
     async def promote(self, node: str, *, force: bool = False) -> None:
-        """Make `node` the primary, even if it lags. Without this, Acked skips every manual failover.
+        """Make `node` the primary, even if it lags. Without this method, Acked skips every manual failover.
 
-        `force` overrides the system's refusals. Raise OperationFailed if the node was surely not promoted, and
-        NodeError if that is unknown.
+        With `force`, override the system's safety checks. Raise OperationFailed if the node was certainly not
+        promoted, and NodeError if the outcome is unknown.
         """
         raise NotImplementedError
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Return how far the log of `one` is ahead of that of `other`, or None if they may have diverged.
+        """Return how far the log of `one` is ahead of the log of `other`, or None if they may have diverged.
 
-        Only the sign matters. Count every entry that the node would keep as the primary, applied or not. Either
-        node may be the old primary. Raise NodeError if one is silent. Without this, `NodeStatus.flushed` decides,
-        and Acked promotes no node to rescue a cluster at the end of a run.
+        Only the sign matters. Count every entry that a node would keep if it were promoted, even if the entry is
+        not applied yet. Either node may be the old primary. Raise NodeError if a node does not answer. Without
+        this method, Acked compares `NodeStatus.flushed`, and never promotes a node to recover at the end of a
+        run.
         """
         raise NotImplementedError
 
     operations: Mapping[str, Collection[Effect]] = {}
-    """The methods for the fault `operate`, each with its effects on the node. `()` excuses no loss.
+    """The adapter's methods that the fault `operate` may call, each with its effects. `()` permits no loss.
 
-    Each is a coroutine `method(node, **args)`. It returns one sentence about what it observed, or a sentence for
-    each node that it struck, by name. It raises OperationFailed if it surely changed nothing.
+    Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
+    mapping from each affected node to such a sentence. It raises OperationFailed if it certainly changed nothing.
     """
 
     database_processes: tuple[str, ...] = ()
-    """The database's processes, the main one first, if the machines also run a coordinator such as etcd.
+    """The names of the database's processes, main process first. Set this if a coordinator such as etcd also runs.
 
-    Some faults end only these. `start` must then leave a running coordinator alone.
+    Some faults kill only these processes, so `start` must not restart a coordinator that is still running.
     """
 
-    # For the record
+    # Information for the report
 
     async def version(self, node: str) -> str:
-        """Ask a running node for its exact version, or raise NodeError. By default the report names none."""
+        """Return the exact version of a running node, or raise NodeError. By default the report has no version."""
         return ""
 
     async def origin(self, node: str) -> ServerOrigin | None:
-        """Say where a node's server came from, or raise NodeError. By default the report does not say."""
+        """Return where a node's server binary came from, or raise NodeError. By default the report omits this."""
         return None
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Ask the first primary for the settings that bear on durability, or raise NodeError. By default none."""
+        """Return the settings that affect durability, or raise NodeError. Called for the initial primary."""
         return ()
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
@@ -331,39 +340,41 @@ class System(Plugin):
         return ()
 
     unsafe_settings: tuple[str, ...] | None = None
-    """On the class: the settings that can run code, so that a recorded run needs `--trust`. None means all."""
+    """The settings that can execute code. Checking a recorded run that uses one requires `--trust`. None means all
+    settings. Set this on the class."""
 
-    # More evidence
+    # Additional evidence
 
     async def open_copy(self, node: str) -> None:
-        """Make a replica answer the final reads, if clients can't read replicas. By default they can."""
+        """Make a replica readable for the final reads. Needed only if clients normally cannot read replicas."""
 
     async def inspect(self, node: str) -> Inspection | None:
-        """Check a node's files at the end with the system's own tool, or raise NodeError."""
+        """Check a node's files with the system's own tool at the end of the run, or raise NodeError."""
         return None
 
     def report(self, node: str, line: bytes, origin_ns: int) -> NodeEvent | None:
-        """Convert a line of a node's standard output to an event, or to None. Acked then knows every copy.
+        """Convert a line of a node's standard output to a `NodeEvent`, or return None to ignore the line.
 
-        The nodes must print each `NodeEvent` before they act on it. Its time is the node's CLOCK_MONOTONIC minus
-        `origin_ns`. Without this, Acked judges by statuses and faults.
+        Node events let Acked track every copy of a write. A node must print each event before it acts on it. The
+        time of an event is the node's CLOCK_MONOTONIC minus `origin_ns`. Without this method, Acked relies on
+        status samples and on the injected faults.
         """
         raise NotImplementedError
 
     async def identity(self, node: str) -> str:
-        """Return a text that changes with the server behind an endpoint, but not when that server restarts.
+        """Return a string that changes when another server takes over the endpoint, but not at a restart.
 
-        Raise NodeError while no server takes writes. Without this, Acked skips the fault `failover-command`.
+        Raise NodeError while no server accepts writes. Without this method, Acked skips `failover-command`.
         """
         raise NotImplementedError
 
-    # For verify and fuzz, on the class
+    # Used by `acked verify` and `acked fuzz`. Set these on the class.
 
     fault_scenarios: Mapping[str, OwnFaultScenario] = {}
-    """More fault scenarios for the matrix, by name. A built-in one keeps its name."""
+    """Additional fault scenarios for the matrix, by name. They cannot replace built-in scenarios."""
 
     controls: Sequence[Control] = ()
-    """The modes that must lose writes in a fault scenario of the matrix before any other mode can pass it."""
+    """Known-bad configurations: modes that must lose writes in a scenario before any other mode can pass it."""
 
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
@@ -372,44 +383,44 @@ class System(Plugin):
     """The bugs that the system plants when the setting `bug` names one."""
 
     crash_settings: Mapping[str, Any] = {}
-    """The settings with which a short run soon needs more disk space, for the scenario with a full disk."""
+    """Settings that make a short run allocate new disk space quickly, for the scenario with a full disk."""
 
     probe_settings: Mapping[str, Any] = {}
-    """The settings with which the client waits ten seconds for an answer, if it has a timeout of its own."""
+    """Settings for the probe. If the client has its own timeout, they must raise it to ten seconds."""
 
     simulated_program: str = ""
-    """The module that `start` runs, if the system can be simulated. The backend `sim` runs only the store.
+    """The module that `start` runs, if the system can be simulated. `sim` supports only the reference store.
 
-    Acked samples no statuses in a simulation, so such a system needs its own `route` or `routed_client`.
+    Acked does not sample statuses in a simulation, so such a system must override `route` or `routed_client`.
     """
 
     @staticmethod
     def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
-        """Draw the settings and the load of one scenario of a search. Without this, only the faults vary."""
+        """Generate the settings and the workload of one fuzzing scenario. Without this, only the faults vary."""
         raise NotImplementedError
 
 
 class ConfigurableSystem(System):
-    """A system that also reads its server's own files, for `--config`.
+    """An adapter that can also read the server's own configuration files, for `--config`.
 
-    With `SystemConfig.configuration`, the system ignores `SystemConfig.mode`: its contract names the mode that
-    follows from the settings. `setup` and `start` must also work on a cluster of only the first machine.
+    If `SystemConfig.configuration` is set, the adapter ignores `SystemConfig.mode` and derives the contract's mode
+    from the settings. `setup` and `start` must also work on a cluster that consists of only the first machine.
     """
 
     refusal: str
-    """On the class: a pattern for the output in which a server refuses its settings. Group 1 is the reason."""
+    """A regular expression for the output of a server that rejects its settings. Group 1 captures the reason."""
 
     failover_by: str = ""
-    """Who replaces a primary if the contract's failover is automatic; empty if Acked does."""
+    """Who replaces a failed primary if the contract's failover is automatic. Empty if Acked does."""
 
     @staticmethod
     @abstractmethod
     def read_config(files: Sequence[Path]) -> Configuration:
-        """Read files and their includes; later ones win. Raise UsageError, which quotes no text of a file."""
+        """Read the files and their includes. Later files win. A UsageError must not quote their text."""
 
     @abstractmethod
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Also return the settings that Acked needs. Raise UsageError if the server would refuse the files."""
+        """Also return the settings that Acked needs. Raise UsageError if the server would reject the files."""
 
     @abstractmethod
     def deployment(self) -> Deployment:
@@ -417,15 +428,15 @@ class ConfigurableSystem(System):
 
     @abstractmethod
     async def which_release(self, node: str) -> str:
-        """Say which version has refused a file, and how to run another. Empty if `setup` has found no server."""
+        """Describe the version that rejected a file, and how to use another. Return "" if no server was found."""
 
     @abstractmethod
     def risks(self) -> Iterable[Risk]:
-        """Yield the risks of these settings, the gravest first."""
+        """Yield the risks of these settings, the most severe first."""
 
     @abstractmethod
     def procedure(self, fix: Fix) -> Procedure:
-        """Return the steps that lead from these settings to those of a fix."""
+        """Return the steps that change the current settings to the settings in `fix`."""
 
 
 async def set_up(system: System, cluster: Cluster) -> None:
@@ -435,42 +446,42 @@ async def set_up(system: System, cluster: Cluster) -> None:
 
 
 async def status_of(system: System, node: str) -> NodeStatus:
-    """Return a node's status within three seconds, or raise NodeError. `System.route` follows these answers."""
+    """Return a node's status within three seconds, or raise NodeError. `System.route` uses the latest results."""
     try:
         async with asyncio.timeout(STATUS_S):
             status = await system.status(node)
     except (NodeError, OSError, OperationFailed) as error:
-        if last := system._last_statuses.get(node):  # any primary that answers now outranks this node
+        if last := system._last_statuses.get(node):  # from now on, prefer any primary that does answer
             system._last_statuses[node] = replace(last, epoch=-1)
         if isinstance(error, NodeError):
             raise
         raise NodeError(f"{node}: {str(error) or 'timed out'}") from error
-    # The newest answer comes first, so that a living primary outranks a dead one of the same epoch.
+    # Put the newest answer first, so that a running primary is preferred to a crashed primary of the same epoch.
     system._last_statuses = {node: status} | system._last_statuses | {node: status}
     return status
 
 
 async def database_pids(system: System, machine: Machine, *, kill: bool = False) -> Collection[int]:
-    """Return the ids of a machine's processes, without those of a coordinator. With `kill`, end them."""
+    """Return the ids of a machine's database processes, excluding any coordinator. `kill` also kills them."""
     if (names := system.database_processes) and isinstance(machine, NamedProcesses):
         return {pid for name in names for pid in await machine.find_processes(name, kill=kill)}
     return await (machine.kill() if kill and isinstance(machine, Killable) else machine.alive())
 
 
 async def wait_for_roles(system: System) -> None:
-    """Wait until every node has a role, and none is joining. The scenario's `ready_s` limits a start."""
+    """Wait until every node has a role and none is joining. At startup, `ready_s` limits the wait."""
     while await find_unready(system):  # noqa: ASYNC110 - only a request shows the change
         await asyncio.sleep(0.1)
 
 
 async def find_unready(system: System) -> list[str]:
-    """Return a phrase for each node that is silent, has no role, or is joining."""
+    """Return a description of each node that does not answer, has no role, or is still joining."""
 
     async def ask(node: str) -> str:
         try:
             status = await status_of(system, node)
         except NodeError:
-            return f"{node} is silent"
+            return f"{node} does not answer"
         if status.role is Role.UNKNOWN:
             return f"{node} has no role" + (f" ({status.note})" if status.note else "")
         return f"{status.joining[0]} is still joining" if status.joining else ""
@@ -479,7 +490,7 @@ async def find_unready(system: System) -> list[str]:
 
 
 def shortest_timeout_s(system: System) -> float:
-    """Return the time within which no timeout of a system fires. An unlisted one may fire after ten seconds."""
+    """Return the system's shortest timeout, but at most ten seconds, because some timeouts may be unlisted."""
     return min([10.0, *(timeout.seconds for timeout in system.timeouts if timeout.seconds)])
 
 

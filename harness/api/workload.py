@@ -1,4 +1,4 @@
-"""The interface of workloads. A workload generates operations, and knows what each one writes or sees."""
+"""The base class of workloads, which generate operations and tell the checkers what each one wrote or read."""
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -17,7 +17,8 @@ COUNTER = "counter-"
 """The prefix of counter keys. Their values are sums, not unique elements."""
 
 WAITS = 3
-"""The harness waits for a write three times: at the start, after the heal, and for the end of degrading."""
+"""How often the harness waits for a successful write: at the start, after the last heal, and until writes are no
+longer degraded."""
 
 MOST_ATTEMPTS = 100
 """The number of writes reserved for one wait. The attempts are spread over the whole wait."""
@@ -32,19 +33,19 @@ class Workload(Plugin):
     entry_point_group = "acked.workloads"
 
     operations: tuple[str, ...] = ()
-    """The operations that the workload calls. Acked refuses a system whose `client_class` lacks one."""
+    """The operations that the workload calls. Acked rejects a system whose `client_class` lacks one of them."""
 
     least_clients: int = 0
-    """How many clients the workload needs, if it assigns operations to particular ones."""
+    """The minimum number of clients, for a workload that assigns operations to particular clients."""
 
     needed_checker: str | None = None
-    """A run is inconclusive unless this checker judges it."""
+    """The name of a checker that must check the run. Otherwise the run is inconclusive."""
 
     checkers: tuple[str, ...] | None = None
-    """The checkers that judge the runs, if the built-in ones can't read them."""
+    """The checkers to use, if the built-in checkers do not understand the workload's operations."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        """Take the options from the scenario, or raise SettingError. By default there are none."""
+        """Read the options from the scenario, or raise SettingError. By default there are no options."""
         Options.read(options)
 
     @abstractmethod
@@ -53,18 +54,18 @@ class Workload(Plugin):
 
     @abstractmethod
     def writes(self, operation: Operation | Invocation) -> tuple[Element, ...]:
-        """Return the elements that the operation writes if it happens; () for reads."""
+        """Return the elements that the operation writes if it takes effect. Return () for a read."""
 
     @abstractmethod
     def sees(self, operation: Operation) -> Iterable[Element]:
-        """Return the elements that an `ok` operation showed its client (final reads included)."""
+        """Return the elements that a successful operation, including a final read, returned to its client."""
 
     @abstractmethod
     def final_reads(self, keys: Iterable[str], node: str) -> Iterable[Invocation]:
-        """Return the reads of all `keys` on `node` that end a run."""
+        """Return the operations that read all `keys` from `node` at the end of a run."""
 
     def malformed(self, operation: Operation) -> str | None:
-        """Return what is wrong with the form of an operation, so that no checker is blamed for the damage."""
+        """Describe why a recorded operation is malformed, or return None. Checkers would fail on such a record."""
         return None
 
 

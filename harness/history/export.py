@@ -1,6 +1,6 @@
-"""Exports a history as Jepsen's operation maps, one on each line.
+"""Exports a history as Jepsen's operation maps, one per line, in EDN or JSON.
 
-Translates Acked's operations into the maps that Knossos, Elle and elle-cli expect.
+Operations are translated to the maps that Knossos, Elle and elle-cli expect:
 
     put k v                  :write [k v]
     get k                    :read [k nil], answered [k v]
@@ -11,8 +11,6 @@ Translates Acked's operations into the maps that Knossos, Elle and elle-cli expe
 
 Keys follow the convention of `jepsen.independent`. Other operations keep their names, and have their arguments
 as the value.
-
-Formats JSON values and keywords as EDN, the notation of Jepsen's histories.
 """
 
 import re
@@ -49,7 +47,7 @@ def export(history: History, path: Path, target: str) -> None:
 
 
 def _jepsen_maps(history: History) -> Iterator[Mapping[str, Any]]:
-    """Yield the calls and returns by time. At one instant they go by id, which keeps each process sequential."""
+    """Yield the calls and returns in time order. Ties are ordered by id, which keeps each process sequential."""
     events = [(op.call_ns, op.id, _CALL, op) for op in history]
     events += [(op.return_ns, op.id, _RETURN, op) for op in history if op.return_ns is not None]
     for index, (time_ns, _, kind, operation) in enumerate(sorted(events)):

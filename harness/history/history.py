@@ -1,8 +1,7 @@
-"""The history: every operation of every client. `harness.history.reader` reads one from a file.
+"""The history of a run: every operation that a client called, with its times and its outcome.
 
-An operation: one call of a client, and its outcome.
-
-The clock of a run: monotonic nanoseconds since an origin. The origin's UTC is only for display.
+All times are monotonic nanoseconds since the run's `Origin`, as measured by its `Clock`. The UTC time of the
+origin is used only for display. `harness.history.reader` reads a history from a file.
 """
 
 import datetime
@@ -44,17 +43,16 @@ class Invocation(Struct, frozen=True, kw_only=True):
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """The result of a client method whose operation took effect.
-
-    `node` is the node that answered. `epoch` and `offset` identify the log entry of a write, if the system
-    reports it. `degraded` is true if the system said that it acknowledged the write with fewer copies.
-    """
+    """The result of a client method whose operation took effect."""
 
     value: Any = None
     node: str | None = None
+    """The node that answered."""
     epoch: int | None = None
     offset: int | None = None
+    """`epoch` and `offset` identify the log entry of a write, if the system reports them."""
     degraded: bool = False
+    """The system reported that it acknowledged the write with fewer copies than usual."""
 
 
 class Operation(Struct, frozen=True, kw_only=True):
@@ -112,8 +110,8 @@ class Origin(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def now(cls, source: Time = HOST_TIME) -> "Origin":
-        """Return the start of the present millisecond, so that `utc` is exact."""
-        # The scheduler may interrupt a reading of the two clocks, so the quickest of three counts.
+        """Return the start of the current millisecond, so that `utc` needs no rounding."""
+        # The process may be preempted between reading the two clocks, so use the fastest of three attempts.
         readings = [(source.monotonic_ns(), source.utc(), source.monotonic_ns()) for _ in range(3)]
         monotonic_ns, utc, _ = min(readings, key=lambda reading: reading[2] - reading[0])
         return cls(
@@ -150,7 +148,7 @@ class Clock:
 
 
 OUTCOMES: tuple[Outcome, ...] = (Outcome.OK, Outcome.FAIL, Outcome.INFO)
-"""The outcome that each of the codes OK, FAIL and INFO stands for in an array."""
+"""Maps the integer codes OK, FAIL and INFO, which are used in arrays, to outcomes."""
 
 OK, FAIL, INFO = range(3)
 
@@ -194,7 +192,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [op for op in self if op.f in names and op.outcome is Outcome.OK]
 
     def others(self, *names: str) -> Mapping[str, int]:
-        """Count, by name, the operations that may have happened and have none of these names."""
+        """Count the operations with any other name that may have taken effect, by name."""
         return Counter(op.f for op in self if op.f not in names and op.outcome is not Outcome.FAIL)
 
     def with_ids(self, ids: Iterable[int]) -> list[Operation]:
@@ -203,7 +201,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [self.operations[row] for row in sorted(rows)]
 
     def until(self, time_ns: int) -> "History":
-        """Return the calls before `time_ns`. An operation that succeeded only then or later becomes INFO."""
+        """Return the operations called before `time_ns`. Those that succeeded then or later become INFO."""
 
         def as_known_then(op: Operation) -> Operation:
             late = op.outcome is Outcome.OK and op.return_ns is not None and op.return_ns >= time_ns
@@ -217,5 +215,5 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
 
 
 def without_positions(history: History) -> History:
-    """Return the history without epochs and offsets. Degraded acknowledgements keep their mark."""
+    """Return the history without epochs and offsets. The `degraded` flags are kept."""
     return replace(history, operations=[replace(op, epoch=None, offset=None) for op in history])

@@ -14,17 +14,17 @@ from harness.errors import DamagedError
 T = TypeVar("T", bound=Struct)
 
 DAMAGE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-"""What a JSON decoder raises for a damaged text."""
+"""The exceptions that a JSON decoder raises for damaged input."""
 
 
 def read_record(path: Path, kind: type[T]) -> T:
     """Return the record in a JSON file. Raises DamagedError if the file is missing or damaged."""
     try:
         if path.is_fifo() or path.is_char_device():  # the read might never end
-            raise DamagedError(f"{path}: can't be read: not a regular file")
+            raise DamagedError(f"{path}: cannot be read: not a regular file")
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except OSError as error:
-        raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
+        raise DamagedError(f"{path}: cannot be read: {error.strerror or error}") from error
     except DAMAGE as error:
         raise DamagedError(f"{path}: damaged: {error}") from error
 
@@ -35,7 +35,7 @@ def read(
     """Yield the line number, counted from 1, and the record of each line.
 
     A killed harness can leave the last line incomplete, so such a line is skipped. Any other damage raises
-    DamagedError with file and line. If `on_damage` is given, it receives that message and the reading goes on.
+    DamagedError with the file and line. If `on_damage` is given, it receives that message and reading continues.
     """
     decode = msgspec.json.Decoder(kind).decode
     try:
@@ -54,7 +54,7 @@ def read(
 
 
 def is_torn(path: Path) -> bool:
-    """Return whether a file ends with an incomplete line, which `read` skips. An unreadable file does not."""
+    """Return whether a file ends with an incomplete line, which `read` skips. False if the file is unreadable."""
     with contextlib.suppress(OSError), path.open("rb") as file:
         file.seek(-1, os.SEEK_END)
         return file.read() != b"\n"

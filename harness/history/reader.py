@@ -1,4 +1,4 @@
-"""Reads the file that `harness.history.recorder` writes."""
+"""Reads a history from the file that `harness.history.recorder` writes."""
 
 import functools
 import sys
@@ -26,7 +26,7 @@ def read_recorded(path: Path) -> History:
             origin = read_header(file.readline(), str(path)).origin
             operations, truncated = _read_operations(file, path)
     except OSError as error:
-        raise DamagedError(f"{path}: can't be read: {error.strerror or error}") from error
+        raise DamagedError(f"{path}: cannot be read: {error.strerror or error}") from error
     return History.of(operations, origin=origin, truncated=truncated)
 
 
@@ -44,7 +44,7 @@ def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation
             elif line.call_ns is not None and line.id == len(pending) + len(returned):
                 pending[line.id] = _begin(line, line.call_ns)
             else:
-                raise ValueError("neither the next call nor the return of an open one")
+                raise ValueError("this is neither the next call nor the return of a pending call")
         except (*DAMAGE, ValueError) as error:
             raise DamagedError(f"{path}:{number}: damaged line: {error}") from error
     return [*returned.values(), *pending.values()], truncated

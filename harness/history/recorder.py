@@ -1,15 +1,12 @@
 """Records a history as JSON Lines: a header, then one line for each call and one for each return.
 
-The lines are in time order, so the history is correct up to its last line even if the harness crashes.
-`harness.history.reader` reads the file.
+The lines are in time order, so the history is correct up to its last line even if the harness crashes. Arguments
+and results must be JSON values. `harness.history.reader` reads tuples and sets back as lists.
 
-Arguments and results must be JSON values. Tuples and sets are read back as lists.
-
-Append-only files that a background thread writes, so that a slow disk does not delay the clients.
-
-A line reaches the kernel within `FLUSH_S`. From then on it survives a crash of the harness, but not a crash of
-the host, because nothing is fsynced. After a write error, such as a full disk, the file takes no more data and
-the next append raises. Only the last line of a file can therefore be incomplete.
+A background thread (`Spool`) writes the lines, so that a slow disk does not delay the clients. A line reaches the
+kernel within `FLUSH_S`. It then survives a crash of the harness, but not a crash of the host, because nothing is
+fsynced. After a write error, such as a full disk, nothing more is written to the file and the next append raises.
+Therefore only the last line of a file can be incomplete.
 """
 
 import threading
@@ -81,8 +78,8 @@ class LineFile:
 class Spool:
     """Writes several `LineFile`s from one thread. As a context manager, it closes the files on exit.
 
-    With `threaded=False`, lines stay in memory until their file is drained or closed, or `MOST_PENDING` wait.
-    Simulations use this.
+    With `threaded=False`, which simulations use, lines stay in memory until their file is drained or closed, or
+    until `MOST_PENDING` lines have accumulated.
     """
 
     def __init__(self, *, threaded: bool = True) -> None:
@@ -240,7 +237,7 @@ class Recorder:
         try:
             encoded = self._encode(line)
         except (TypeError, ValueError, OverflowError) as error:
-            raise HarnessError(f"operation {line.id} can't be recorded: {error}") from error
+            raise HarnessError(f"operation {line.id} cannot be recorded: {error}") from error
         self._file.append(encoded)
 
 

@@ -1,4 +1,4 @@
-"""The main job on real processes, once for each of its parts. Other files have the mirror and hosts over SSH."""
+"""End-to-end tests of Acked's main use cases on real processes. Other files test the mirror and SSH hosts."""
 
 import json
 import signal
@@ -68,7 +68,7 @@ def test_a_planted_bug_is_caught(tmp_path: Path) -> None:
     assert {each["checker"] for each in run["checks"] if each["verdict"] == "failed"} == {"copies"}
 
 
-def test_ctrl_c_heals_the_fault_and_judges_the_history(tmp_path: Path) -> None:
+def test_ctrl_c_heals_the_fault_and_checks_the_history(tmp_path: Path) -> None:
     fault = "{partition: {shape: isolated}, target: replica, at_s: 0.5, for_s: 900}"
     (tmp_path / "s.yaml").write_text(f"{{name: s, mode: quorum, time_limit_s: 999, faults: [{fault}]}}")
 

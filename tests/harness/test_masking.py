@@ -1,4 +1,4 @@
-"""Secrets are masked by their place and by their value, and nothing else is."""
+"""Secrets are masked by their context and by their value, and nothing else is."""
 
 import json
 
@@ -45,7 +45,7 @@ def test_settings_are_masked_by_their_names() -> None:
         "mysql -u me -p%s db",
     ],
 )
-def test_text_is_masked_by_the_place_of_the_secret(text: str) -> None:
+def test_text_is_masked_by_the_context_of_the_secret(text: str) -> None:
     assert Mask().text(text % "s3cr3t-w0rd") in (text % "***", "Authorization: ***")
 
 

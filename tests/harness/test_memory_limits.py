@@ -1,4 +1,4 @@
-"""Limits of memory: what needs more is inconclusive, and hides nothing that was found."""
+"""A check that exceeds the memory limit is inconclusive, and does not hide other findings."""
 
 import resource
 import subprocess

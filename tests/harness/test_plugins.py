@@ -32,7 +32,7 @@ def test_an_unknown_plugin_name_lists_the_installed_ones_and_the_nearest() -> No
 def test_a_plugin_that_does_not_import_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     broken = metadata.EntryPoint(name="odd", value="no_such_module:Odd", group="acked.systems")
     monkeypatch.setattr(plugins, "points", lambda _: metadata.EntryPoints((broken,)))
-    with pytest.raises(UsageError, match=r"system 'odd' \(no_such_module:Odd\) can't be loaded: No module"):
+    with pytest.raises(UsageError, match=r"system 'odd' \(no_such_module:Odd\) cannot be loaded: No module"):
         plugins.lookup("acked.systems", "odd")
 
 
@@ -50,7 +50,7 @@ def test_a_plugin_is_loaded_from_a_file_and_load_errors_name_the_file(
         plugins.lookup("acked.systems", "./none.py:Mine")
     Path("bad.py").write_text("1 / 0")
     for _ in range(2):
-        with pytest.raises(PluginError, match=r"bad.py can't be imported: ZeroDivisionError"):
+        with pytest.raises(PluginError, match=r"bad.py cannot be imported: ZeroDivisionError"):
             plugins.lookup("acked.systems", "./bad.py:Mine")
     with pytest.raises(UsageError, match=r"name the system in it, too, like \./mine.py:Mine"):
         plugins.lookup("acked.systems", "./mine.py")

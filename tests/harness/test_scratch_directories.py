@@ -1,4 +1,4 @@
-"""What a killed process left is removed by the next one, and nothing else is."""
+"""The scratch directory of a killed process is removed by the next process, and nothing else is removed."""
 
 import os
 import shutil

@@ -79,7 +79,9 @@ def test_run_to_completion_raises_the_error_of_its_work_even_if_cancelled(cancel
 def test_a_stray_cancellation_is_an_error_and_a_real_one_propagates() -> None:
     async def main() -> None:
         with (
-            pytest.raises(HarnessError, match="the plugin gave up by itself"),
+            pytest.raises(
+                HarnessError, match="the plugin raised CancelledError although it was not canceled"
+            ),
             refuse_stray_cancellation("the plugin"),
         ):
             raise asyncio.CancelledError

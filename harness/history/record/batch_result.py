@@ -1,6 +1,7 @@
-"""The result of a batch of runs, whatever its suite. `--json` prints it, and all reports are made from it.
+"""The records in `batch.json`, the result of a command that performs many runs (a batch).
 
-A suite with more to say derives its own result and its own test cases from these records.
+`--json` prints this result, and all reports of a batch are generated from it. A suite of tests that needs more
+fields subclasses `BatchResult` and `TestCaseResult`.
 """
 
 import enum
@@ -17,7 +18,7 @@ BATCH_FILE = "batch.json"
 
 
 class TestCaseState(enum.StrEnum):
-    """The state of a test case in one batch, from the gravest to the mildest."""
+    """The state of a test case in one batch, from the most severe to the least severe."""
 
     FAILING = "failing"
     ERROR = "error"
@@ -32,20 +33,20 @@ class TestCaseState(enum.StrEnum):
 
     @classmethod
     def of(cls, verdict: Verdict) -> "TestCaseState":
-        """Return the state that a verdict gives by itself."""
+        """Return the state that corresponds to a verdict."""
         return next(state for state in (cls.PASSING, *cls) if state.verdict is verdict)
 
     @property
     def verdict(self) -> Verdict:
-        """What the state contributes to the verdict of the batch. It does so only if it `counts`."""
+        """The verdict that this state contributes to the batch, if `counts` is true."""
         if self in (TestCaseState.KNOWN, TestCaseState.FLAKY, TestCaseState.PASSING):
             return Verdict.PASSED
-        gravest = {TestCaseState.FAILING: Verdict.FAILED, TestCaseState.ERROR: Verdict.ERROR}
-        return gravest.get(self, Verdict.INCONCLUSIVE)
+        severe = {TestCaseState.FAILING: Verdict.FAILED, TestCaseState.ERROR: Verdict.ERROR}
+        return severe.get(self, Verdict.INCONCLUSIVE)
 
     @property
     def counts(self) -> bool:
-        """Whether a test case in this state bears on the verdict of the batch."""
+        """Whether a test case in this state affects the verdict of the batch."""
         return self not in (TestCaseState.WAITING, TestCaseState.INAPPLICABLE)
 
     @property
@@ -56,48 +57,49 @@ class TestCaseState(enum.StrEnum):
         return self.verdict if self is TestCaseState.of(self.verdict) else self
 
     def rank(self) -> int:
-        """Return 0 for the gravest state, and more for milder states."""
+        """Return 0 for the most severe state, and higher numbers for less severe states."""
         return list(TestCaseState).index(self)
 
 
 class TestCaseResult(Struct, frozen=True, kw_only=True):
-    """What the runs of one test case amount to. `alike` of the `runs` have the test case's state, and `example` is one.
-
-    `why` explains the `headline` in a sentence. `group` is the class of the test case's test case in JUnit.
-    The example leaves out a known finding that would cover up another cause.
-    """
+    """The combined result of all runs of one test case."""
 
     name: str
     group: str = ""
+    """The test case's class name in JUnit reports."""
     state: TestCaseState
     headline: str
     why: str = ""
+    """A sentence that explains the headline."""
     runs: int = 0
     alike: int = 0
+    """The number of runs whose own state equals `state`."""
     seconds: float = 0.0
     example: RunSummary | None = None
+    """One of those runs. A known finding is omitted from it if the finding would hide another cause."""
 
 
 class Counterexample(Struct, frozen=True, kw_only=True):
-    """The shortest known scenario of a finding, in `file`. It is `complete` if shrinking ran to its end.
-
-    `operations` is None unless the scenario lists its operations. A real run never repeats exactly, so the
-    scenario ran `repeats` more times and failed in `repeated` of them. `run` is the directory of a run of it.
-    """
+    """The smallest known scenario that reproduces a finding."""
 
     file: str
     faults: int
     operations: int | None
+    """The number of operations, or None if the scenario does not list them."""
     complete: bool
+    """Whether shrinking ran to completion."""
     repeated: int = 0
     repeats: int = 0
+    """Real runs are not deterministic, so the scenario was rerun `repeats` times. It failed `repeated` times."""
     run: str | None = None
+    """The directory of one run of the scenario."""
 
 
 class BatchFinding(Struct, frozen=True, kw_only=True):
-    """The violations of a batch that share a key and a system. `seeds` has the first few.
+    """All violations in a batch that have the same cause key and the same system.
 
-    `lost` counts the lost writes of the runs in which this finding lost some. `example` is one of the `runs`.
+    `runs` counts the runs with this finding, `seeds` lists the first few of their seeds, and `example` is one of
+    them. `lost` is the total of lost writes in the runs in which this finding caused a loss.
     """
 
     key: str
@@ -114,7 +116,7 @@ class BatchFinding(Struct, frozen=True, kw_only=True):
 
 
 class Section(Struct, frozen=True):
-    """What a suite adds to the reports: lines, or a table."""
+    """An additional section of a batch's report, which contains lines of text or a table."""
 
     title: str
     lines: tuple[str, ...] = ()
@@ -123,16 +125,14 @@ class Section(Struct, frozen=True):
 
 
 class LossesByMode(Struct, frozen=True, kw_only=True):
-    """Which failures lose acknowledged writes.
-
-    `modes` says what each mode does, such as "loses no acknowledged write in 9 failures". `fault_scenarios`
-    gives what happens in each failure and what it asks, by its name.
-    """
+    """Summarizes which modes lose acknowledged writes in which fault scenarios."""
 
     modes: Mapping[str, str] = {}
+    """The result of each mode, as the rest of a sentence that begins with the mode's name."""
     fault_scenarios: Mapping[str, tuple[str, str]]
+    """For each scenario's name: what happens in the scenario, and the question that it answers."""
     groups: Mapping[str, tuple[str, ...]] = {}
-    """The names of the failures under each heading, such as "planned work"."""
+    """The names of the scenarios under each heading, such as "maintenance"."""
 
     @property
     def sentences(self) -> tuple[str, ...]:
@@ -141,9 +141,10 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):
-    """What the probe in `directory` has measured. `title` names its mode.
+    """The measurement of the probe that ran in `directory`. `title` names its mode.
 
-    If `replicas-down` ran, `without_replicas` says whether the primary gave up waiting, and `gave_up_s` when.
+    If the scenario `replicas-down` also ran, `without_replicas` describes whether the primary stopped waiting for
+    its replicas, and `gave_up_s` is the time after which it did.
     """
 
     title: str
@@ -154,20 +155,20 @@ class ProbeAnswer(Struct, frozen=True, kw_only=True):
 
 
 class Blame(Struct, frozen=True, kw_only=True):
-    """A reason for a loss. `setting` has name, value and origin, and `log` is a server's line after its node.
-
-    Both may be empty. So is `change` if no setting helps.
-    """
+    """One cause of a loss in a user's configuration."""
 
     setting: str
+    """The name, value and origin of the responsible setting. May be empty."""
     effect: str
     log: str
+    """A node's name, followed by a line from its log. May be empty."""
     change: str
+    """The change of settings that prevents the loss. Empty if there is none."""
     source: str
 
 
 class Explanation(Struct, frozen=True, kw_only=True):
-    """What went wrong in one failure, and why. `trial` says how it went with all changes; empty if not tried."""
+    """What went wrong in one fault scenario, and why. `trial` is the result of a rerun with all fixes, if any."""
 
     fault_scenario: str
     what: str
@@ -181,40 +182,36 @@ class Explanation(Struct, frozen=True, kw_only=True):
 
 
 class Snippet(Struct, frozen=True):
-    """A file beside the report, in the server's own syntax. Its comments have the steps that apply a fix."""
+    """A configuration file with the fix, saved with the report. Its comments explain how to apply it."""
 
     file: Annotated[str, Meta(pattern=r"^fix(-all)?\.[a-z]+$")]
     text: str
 
 
 class ConfigAnswer(Struct, frozen=True, kw_only=True):
-    """The answer for a user's own configuration. Lost writes come first, then too few copies, then the rest.
-
-    `left_out` names the options of the files that no server got. `snippet` mends the losses of these runs.
-    `full_snippet` also mends the other risks, if there are any. `cluster` describes the tested nodes, and
-    `warnings` name the settings with which the user's servers may fare worse.
-    """
+    """The result of testing a user's own configuration."""
 
     mode: str
     guarantee: str
     failover_by: str
     explanations: tuple[Explanation, ...]
+    """Lost writes come first, then missing copies, then all other problems."""
     snippet: Snippet | None
+    """The settings that prevent the losses seen in these runs."""
     full_snippet: Snippet | None = None
+    """The settings that also remove the other risks, if there are any."""
     not_tested: tuple[str, ...]
     settings: tuple[ServerSetting, ...]
     left_out: tuple[str, ...]
+    """The options in the user's files that were not passed to any server."""
     cluster: tuple[str, ...] = ()
+    """A description of the tested nodes."""
     warnings: tuple[str, ...] = ()
+    """The settings that may make the user's servers less safe than the tested servers."""
 
 
 class BatchResult(Struct, frozen=True, kw_only=True):
-    """The content of `batch.json`. All other paths in it start at `directory`.
-
-    Each of the `gaps`, such as an interruption, rules out a pass. `damaged` says that a record could not be read
-    or written, which may hide a violation. `failed_scenarios_directory` is a directory with the scenarios that
-    failed, as files for `acked run`.
-    """
+    """The content of `batch.json`. All other paths in it are relative to `directory`."""
 
     command: str
     verdict: Verdict
@@ -228,7 +225,9 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
     gaps: tuple[str, ...]
+    """The reasons why the batch is incomplete, such as an interruption. A batch with a gap cannot pass."""
     damaged: bool
+    """A record could not be read or written, so a violation may have been missed."""
     warnings: tuple[str, ...]
     confidence: Mapping[str, Confidence] = {}
     probes: tuple[ProbeAnswer, ...] = ()
@@ -237,4 +236,5 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     comparison: Comparison | None = None
     sections: tuple[Section, ...] = ()
     failed_scenarios_directory: str | None = None
+    """A directory that contains the failed scenarios as files for `acked run`."""
     directory: str

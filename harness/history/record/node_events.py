@@ -1,16 +1,14 @@
-"""Stores the nodes' reports off the machines, so that wiping a disk destroys no evidence.
+"""Records the node events of a run, and reads them back with their times converted to the harness's clock.
 
-Each line of standard output goes to `evidence/<node>.jsonl` with its arrival time. After the run, the system
-converts the lines to events. If any file reaches its size limit, the run counts as one without reports, because a
-missing event could change the verdict either way.
+Each line of a node's standard output is written to `evidence/<node>.jsonl` with its arrival time. The files are
+not on the machines, so wiping a disk destroys no evidence. After the run, the adapter converts the lines to
+events. If any file reaches its size limit, the run is checked without node events, because a missing event could
+change the verdict in either direction.
 
-Converts a machine's clock readings to the harness's time, with an error bound.
-
-Each `ClockSample` bounds the offset between the two clocks at one moment. Clocks drift, so the bound widens with
-the distance from the sample. The conversion uses the sample that gives the narrowest bound.
-
-A reboot resets the machine's clock, which may then repeat readings. Each boot is therefore aligned separately,
-and a report belongs to the boot during which it arrived.
+Each `ClockSample` bounds the offset between a machine's clock and the harness's clock at one moment. Clocks drift,
+so the bound widens with the distance from the sample, and the conversion uses the sample with the narrowest bound.
+A reboot resets the machine's clock, so each boot is aligned separately. An event belongs to the boot during which
+it arrived.
 """
 
 from bisect import bisect_left, bisect_right
@@ -42,10 +40,10 @@ NEAR = 0.8
 
 
 class ReportLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One line of a node, which arrived at `recv` nanoseconds since the origin.
+    """One line of a node's output, which arrived at `recv` nanoseconds since the origin.
 
-    `exact` means that the line arrived without delay, so `recv` replaces the node's own time. `cut` marks the
-    point at which the file reached its limit.
+    `exact` means that the line arrived without delay, so `recv` replaces the node's own time. A record with `cut`
+    marks the point at which the file reached its size limit.
     """
 
     recv: Whole
@@ -55,24 +53,25 @@ class ReportLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Reported(NamedTuple):
-    """The events sorted by time, and the maximum error between two clocks.
-
-    Unless the reports are `complete`, there are no events: the system does not report, or a file was cut.
-    If the first file was cut at `cut_ns`, the events until then are `before_cut`.
-    """
+    """The node events of a recorded run."""
 
     events: tuple[NodeEvent, ...] = ()
+    """The events in time order. Empty unless `complete` is true."""
     clock_error_ns: int = 0
+    """The maximum error between the clocks of two nodes."""
     complete: bool = False
+    """False if the system reports no events, or if a file reached its size limit."""
     cut_ns: int | None = None
+    """When the first file reached its size limit. `before_cut` contains the events before that time."""
     before_cut: tuple[NodeEvent, ...] = ()
 
 
 class EvidenceRecorder:
     """Records each node's lines and clock samples between `start` and `close`.
 
-    The cluster's callbacks `take` and `take_clock` never raise. `error` holds the first failure to write. `warn`
-    is called when a file is nearly full, and again when it is full. `cut` has the nodes whose files are full.
+    `take` and `take_clock` are callbacks for the cluster and never raise. The first write error is stored in
+    `error`. `warn` is called when a file is nearly full and when it is full. `cut` lists the nodes with full
+    files.
     """
 
     def __init__(self, *, limit_mb: int = LOG_LIMIT_MB, warn: Callable[[str], None] = lambda _: None) -> None:
@@ -99,7 +98,7 @@ class EvidenceRecorder:
         exact: bool = False,
         limited: bool = True,
     ) -> None:
-        """Create one file for each node. The size limit applies only if they are `limited`. Raises DirectoryError."""
+        """Create one file per node. The size limit applies only if `limited` is true. Raises DirectoryError."""
         self._sizes = dict.fromkeys(nodes, 0)
         self._origin_ns = origin.monotonic_ns
         self._exact, self._limited = exact, limited
@@ -132,7 +131,7 @@ class EvidenceRecorder:
         if after > limit:
             self._warn(
                 f"the evidence of {node} ends at its limit of {self._limit_mb} MB (log_limit_mb): "
-                "the whole run is judged as for a system that reports nothing"
+                "the whole run is checked without node events"
             )
         elif before < NEAR * limit <= after:
             self._warn(f"the evidence of {node} has reached {NEAR:.0%} of its limit of {self._limit_mb} MB")
@@ -152,16 +151,16 @@ class EvidenceRecorder:
 
 
 def files(directory: Path) -> Sequence[Path]:
-    """Return the files of reports in a run's directory."""
+    """Return the files of node events in a run's directory."""
     everything = sorted((directory / DIRECTORY).glob("*.jsonl"))
     return [path for path in everything if not path.name.endswith(_CLOCK) and not path.is_symlink()]
 
 
 def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
-    """Return the events of a recorded run, or none if the system does not report or a file was cut.
+    """Return the node events of a recorded run. There are none if the system reports none or a file is full.
 
-    Times are converted to the harness's clock, and the events of each node keep their order. A torn last line is
-    ignored, and other damage raises DamagedError.
+    Times are converted to the harness's clock, and the events of each node keep their order. An incomplete last
+    line is ignored, and other damage raises DamagedError.
     """
     if not plugins.implements(system, System.report):
         return Reported()
@@ -187,7 +186,7 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Repo
             event = system.report(node, heard.line.encode(), origin.monotonic_ns)
         except Exception as error:
             raise DamagedError(
-                f"{path}:{number}: the system can't read its own report: {type(error).__name__}: {error}"
+                f"{path}:{number}: the adapter cannot parse this node event: {type(error).__name__}: {error}"
             ) from error
         if event is None:
             continue
@@ -201,16 +200,16 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Repo
 
 
 DRIFT_PPM = 600
-"""The maximum difference in speed between two clocks. NTP slews by up to 500 ppm, and a quartz is off by 50."""
+"""The maximum difference in speed between two clocks. NTP slews by up to 500 ppm, and quartz drifts by 50."""
 _NEAREST = 8
 """The number of samples to consider on each side of a reading. Samples come once a second."""
 
 
 class Alignment:
-    """Aligns one boot of a machine. It needs at least one sample."""
+    """Converts a machine's clock readings during one boot to the harness's time. Requires at least one sample."""
 
     def __init__(self, samples: Sequence[ClockSample]) -> None:
-        assert samples, "a clock that was never compared can't be aligned"
+        assert samples, "a clock that was never compared cannot be aligned"
         self._samples = sorted(samples, key=lambda sample: sample.at_ns + sample.ahead_ns)
         self._shown_ns = [sample.at_ns + sample.ahead_ns for sample in self._samples]
 
@@ -218,7 +217,7 @@ class Alignment:
         """Return the harness's time at which the machine's clock showed `shown_ns`, and its error. O(log n).
 
         Adjacent samples contradict each other if the machine was suspended or its clock was changed. The error
-        between them is then their whole difference.
+        of a reading between two such samples is the full difference of their offsets.
         """
         index = bisect_left(self._shown_ns, shown_ns)
         near = range(max(0, index - _NEAREST), min(len(self._samples), index + _NEAREST))
@@ -231,7 +230,7 @@ class Alignment:
         return self._samples[at].error_ns + _drift_ns(abs(shown_ns - self._shown_ns[at]))
 
     def _contradiction(self, index: int) -> int:
-        """Return the difference between two adjacent samples if drift can't explain it, and otherwise 0."""
+        """Return the difference between two adjacent samples if drift cannot explain it, and otherwise 0."""
         before, after = self._samples[index - 1], self._samples[index]
         differ_ns = abs(after.ahead_ns - before.ahead_ns)
         allowed_ns = before.error_ns + after.error_ns + _drift_ns(after.at_ns - before.at_ns)
@@ -239,7 +238,7 @@ class Alignment:
 
 
 class Alignments:
-    """Aligns all boots of a machine. It needs at least one sample."""
+    """Converts a machine's clock readings across all its boots. Requires at least one sample."""
 
     def __init__(self, samples: Sequence[ClockSample]) -> None:
         by_time = sorted(samples, key=lambda sample: sample.at_ns)
@@ -248,7 +247,7 @@ class Alignments:
         self._alignments = [Alignment(of_one) for of_one in of_starts]
 
     def of(self, shown_ns: int, *, heard_ns: int) -> tuple[int, int]:
-        """Like `Alignment.of`, for a report that arrived at `heard_ns`."""
+        """Like `Alignment.of`, for an event that arrived at `heard_ns`."""
         start = max(0, bisect_right(self._begun_ns, heard_ns) - 1)
         return self._alignments[start].of(shown_ns)
 

@@ -1,6 +1,7 @@
-"""A run's directory as one object, which the run hands to the judge and then to the report.
+"""Gives the analysis and the reports access to everything in a run's directory, through the class `Recording`.
 
-The injection file of a run. Each change of an injection appends a JSON line, and the last line wins.
+This module also writes and reads the run's file of injections. Each change to an injection appends a JSON line,
+and the last line for an injection is its final state.
 """
 
 import contextlib
@@ -88,7 +89,7 @@ class Recording:
 
     @property
     def has_history(self) -> bool:
-        """Whether the run began. If it did not, there are no history, injections or reports."""
+        """Whether the run began. If it did not, it has no history, injections or node events."""
         return (self.directory / HISTORY_FILE).exists()
 
     @cached_property
@@ -98,7 +99,7 @@ class Recording:
 
     @property
     def steps(self) -> list[FaultStep]:
-        """The steps that the machines did not leave out, by the id of their injections."""
+        """The scenario's fault steps that the backend did not skip. The index is the id of the injection."""
         left_out = self.state.left_out if self.state else {}
         return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
 
@@ -120,12 +121,12 @@ class Recording:
 
     @cached_property
     def statuses(self) -> tuple[StatusSample, ...]:
-        """The samples of the nodes' status, in the order of time. Most simulated runs have none."""
+        """The samples of the nodes' status, in time order. Most simulated runs have none."""
         path = self.directory / STATUS_FILE
         return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
 
     def refuse_code(self) -> None:
-        """Raise UsageError if judging the run would execute files that the directory names."""
+        """Raise UsageError if checking the run would execute code from files that the recording names."""
         checkers = (name for name in self.state.installed if ".py" in name) if self.state else ()
         if files := (*files_named(self.scenario), *checkers):
             raise UsageError(f"{self.directory}: names code that runs only with --trust: {', '.join(files)}")
@@ -140,7 +141,7 @@ class Recording:
 
 
 def check_command(directory: Path, scenario: Scenario | None) -> str:
-    """Return the command that judges a recorded run again."""
+    """Return the command that checks a recorded run again."""
     trust = " --trust" if scenario and files_named(scenario) else ""
     return f"acked check {shlex.quote(str(directory))}{trust}"
 
@@ -148,7 +149,7 @@ def check_command(directory: Path, scenario: Scenario | None) -> str:
 class InjectionLog:
     """Stores the latest state of each injection, in memory and on disk.
 
-    `record` never raises, because a full disk must not prevent a heal. `error` holds the first failure.
+    `record` never raises, because a full disk must not prevent a heal. The first write error is stored in `error`.
     """
 
     def __init__(self, file: LineFile, observer: Observer, mask: Mask) -> None:
@@ -182,6 +183,6 @@ class InjectionLog:
 
 
 def read_injections(path: Path) -> tuple[Injection, ...]:
-    """Return the injections ordered by id. A torn last line is ignored, and other damage raises DamagedError."""
+    """Return the injections ordered by id. Raises DamagedError for any damage but an incomplete last line."""
     newest = {injection.id: injection for _, injection in json_lines.read(path, Injection)}
     return tuple(newest[id_] for id_ in sorted(newest))

@@ -1,7 +1,4 @@
-"""The result of a run: the content of `results.json`.
-
-A cause: findings that have one reason, reported once.
-"""
+"""The records in `results.json`: the verdict of one run, its statistics, and its findings grouped by cause."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated
@@ -23,30 +20,29 @@ Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
-    """One cause of findings. With the verdict `passed`, it is a loss that the contract permits.
-
-    `key` is "checker/clause/shape", as far as the checker names a clause and a shape. Seeds, node names and times
-    don't change the key, so it groups the findings of different runs. `title` says what broke, and `sentence` why.
-    `sentence` and `steps` may be empty.
-    """
+    """A group of findings that have the same cause. If the verdict is `passed`, it is a permitted loss."""
 
     verdict: Verdict
     checker: str
     clause: str = ""
     key: str
+    """Identifies the cause as "checker/clause/shape" (see `Diagnosis`); the last parts are optional. The key does
+    not depend on seeds, node names or times, so it can group the findings of different runs."""
     title: str
+    """What went wrong."""
     sentence: str = ""
+    """Why it went wrong, if that is known."""
     steps: tuple[ExplanationStep, ...] = ()
     consequences: tuple[str, ...] = ()
     """What followed from the cause, such as "194 reads had seen the lost writes"."""
     findings: tuple[tuple[int, int], ...] = ()
-    """The folded findings, each as the index of its check and its index in that check."""
+    """The findings in this group, each as the index of its check and its index within that check."""
     injections: tuple[int, ...] = ()
-    """The ids of the fault injections that matter, the main one first."""
+    """The ids of the relevant injections, the most important first."""
     operation: int | None = None
     """The id of the operation that the steps are about."""
     operations: Ids = ""
-    """The operations that went wrong."""
+    """The affected operations."""
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
     lost_write: int | None = None
@@ -61,7 +57,7 @@ def gravest_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
 
 
 def packed(ids: Iterable[int]) -> str:
-    """Return ids as ranges. Negative ids, which stand for initial contents, are left out."""
+    """Format ids as ranges, such as "4-9,11". Negative ids, which stand for initial contents, are omitted."""
     found = {each for each in ids if each >= 0}
     firsts = sorted(each for each in found if each - 1 not in found)
     lasts = sorted(each for each in found if each + 1 not in found)
@@ -69,14 +65,14 @@ def packed(ids: Iterable[int]) -> str:
 
 
 def ranges(ids: str) -> Iterator[range]:
-    """Yield the ranges of `packed` ids."""
+    """Yield the ranges in a string such as "4-9,11"."""
     for part in ids.split(","):
         if ends := [int(end) for end in part.split("-") if end]:
             yield range(ends[0], ends[-1] + 1)
 
 
 P99_WRITES = 100
-"""A 99th percentile needs this many writes."""
+"""The minimum number of writes for which a 99th percentile is computed."""
 
 
 class Rpo(Struct, frozen=True, kw_only=True):
@@ -95,9 +91,9 @@ class Latency(Struct, frozen=True, kw_only=True):
 
 
 class Stretch(Struct, frozen=True, kw_only=True):
-    """The writes that clients called during a named injection.
+    """Statistics of the writes that clients called during a named injection.
 
-    A write counts as `acknowledged` only if its answer came within the stretch.
+    A write counts as `acknowledged` only if its answer also arrived during the injection.
     """
 
     injection: str
@@ -109,10 +105,10 @@ class Stretch(Struct, frozen=True, kw_only=True):
 
 
 class Outage(Struct, frozen=True, kw_only=True):
-    """A time in which the clients called, and the system acknowledged no write.
+    """A period in which the clients attempted writes and the system acknowledged none.
 
-    `faults` names the faults that were active, such as "kill of n1". An outage has not `ended` if the system never
-    acknowledged a write again without an operator. `seconds` then reaches to the clients' last call.
+    `faults` names the active faults, such as "kill of n1". `ended` is false if the system never acknowledged
+    another write without an operator's help. In that case, `seconds` extends to the clients' last call.
     """
 
     from_ns: int
@@ -122,10 +118,10 @@ class Outage(Struct, frozen=True, kw_only=True):
 
 
 class Saturation(Struct, frozen=True, kw_only=True):
-    """The time in which the harness, and not the system, limited the rate.
+    """A period in which the harness, rather than the system, limited the rate of operations.
 
-    In these `seconds` the clients called `rate` operations a second, and their thread got the fraction `cpu` of
-    one CPU. It spent nearly all the rest waiting for a CPU.
+    For `seconds`, the clients called `rate` operations per second, and their thread received the fraction `cpu` of
+    one CPU. The thread spent nearly all of the remaining time waiting for a CPU.
     """
 
     seconds: float
@@ -134,47 +130,39 @@ class Saturation(Struct, frozen=True, kw_only=True):
 
 
 class FaultTally(Struct, frozen=True, kw_only=True):
-    """What became of the planned faults. A list names a fault once for each step of the plan.
-
-    A `skipped` fault was never injected, or its fallback was. An `idle` fault had nothing to act on. An `unproved`
-    fault lacks evidence of its injection or its heal. If the operator `waited` for the old primary, because no
-    replica was safe to promote, that promotion is in no list.
-    """
+    """What happened to the planned faults. Each list names a fault once for every step that uses it."""
 
     proved: int = 0
+    """The number of faults with evidence of both their injection and their heal."""
     skipped: tuple[str, ...] = ()
+    """The faults that were never injected, or that were replaced by their fallback."""
     idle: tuple[str, ...] = ()
+    """The faults that had nothing to act on."""
     unproved: tuple[str, ...] = ()
+    """The faults that lack evidence of their injection or their heal."""
     waited: bool = False
+    """No replica was safe to promote, so the operator waited for the old primary. That promotion is in no list."""
 
 
 class Fact(Struct, frozen=True, kw_only=True):
-    """What a run shows about a precondition. Unless the precondition `applies`, its failure has no question for the system.
-
-    If clients tried a primary under a fault, they did so for `waited_s`. The primary acknowledged the first of
-    their new writes `gave_up_s` after the fault struck, and left its role after `stepped_down_s`. None is never.
-    """
+    """Whether a run met one of its scenario's preconditions."""
 
     that: str
+    """The name of the precondition."""
     met: bool
     text: str
     applies: bool = True
+    """False if the system cannot meet the precondition, so that the scenario is not applicable to it."""
     waited_s: float | None = None
+    """How long clients kept sending writes to a primary that was affected by a fault."""
     gave_up_s: float | None = None
+    """How long after the fault took effect that primary first acknowledged a new write. None if it never did."""
     stepped_down_s: float | None = None
+    """How long after the fault took effect that primary stepped down. None if it never did."""
 
 
 class RunResult(Struct, frozen=True, kw_only=True):
-    """The verdict and the figures of a run.
-
-    `skipped` names a missing capability, and `error` a failure of the harness or a node. `rto` is the length in
-    seconds of the longest outage since the first fault. It is None if there was none, or if one never ended.
-    `looked_for` counts the acknowledged writes that the final reads covered. If that is 0, then `lost`,
-    `permitted`, `forbidden` and `rpo` are None.
-
-    A failover counts in `failovers` only if the old primary acknowledged writes until the fault and stayed away,
-    and the final reads come from its successor.
-    """
+    """The verdict and the statistics of a run."""
 
     name: str
     verdict: Verdict
@@ -187,7 +175,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     server: ServerOrigin | None = None
     """Where the server of the first primary came from; None if the system does not know."""
     settings: tuple[ServerSetting, ...] = ()
-    """The first primary's settings that bear on durability, and those that Acked needs."""
+    """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
     guarantee: Guarantee | None = None
     """What the scenario demands beyond the contract of the mode."""
     backend: str = ""
@@ -198,13 +186,18 @@ class RunResult(Struct, frozen=True, kw_only=True):
     failed_operations: int = 0
     unknown: int = 0
     looked_for: int = 0
+    """The number of acknowledged writes that the final reads covered. If it is 0, then `lost`, `permitted`,
+    `forbidden` and `rpo` are None."""
     lost: int | None = None
     permitted: int | None = None
     forbidden: int | None = None
     rpo: Rpo | None = None
     rto: float | None = None
+    """The longest outage since the first fault, in seconds. None if there was no outage, or if one never ended."""
     outages: tuple[Outage, ...] = ()
     failovers: int = 0
+    """The number of failovers in which the old primary acknowledged writes until the fault and did not return as
+    primary, and the final reads came from its successor."""
     latency: Latency = Latency()
     saturation: Saturation | None = None
     """None if the harness kept up, and in a simulation."""
@@ -214,18 +207,20 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """What an acknowledgement waits for, if the run is a probe."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
-    """The findings of all checks, folded by cause. The gravest comes first."""
+    """The findings of all checks, grouped by cause. The most severe cause comes first."""
     injections: tuple[Injection, ...] = ()
     preconditions: tuple[Fact, ...] = ()
     skipped: str | None = None
+    """Why the run was skipped, such as a missing capability."""
     applies: bool = True
-    """False if the preconditions can't be met. `skipped` then says why."""
+    """False if the preconditions cannot be met. `skipped` then gives the reason."""
     interrupted: bool = False
     error: str | None = None
+    """The message of an error in the harness or on a node."""
     warnings: tuple[str, ...] = ()
     """Problems that do not affect the verdict, such as a failed teardown."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    """Processes that died without a fault."""
+    """The processes that exited although no fault ended them."""
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
 
@@ -238,14 +233,14 @@ class RunResult(Struct, frozen=True, kw_only=True):
             return self.error.strip().partition("\n")[0]
         if self.skipped:
             return (
-                f"{'the run was skipped' if self.applies else 'the failure does not apply'}: {self.skipped}"
+                f"{'the run was skipped' if self.applies else 'the scenario does not apply'}: {self.skipped}"
             )
         if self.verdict is Verdict.PASSED:
             return _kept(self)
         if self.interrupted and self.verdict is Verdict.INCONCLUSIVE:
-            return "the run was interrupted" + ("" if self.checks else " before it could be judged")
+            return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
-            return "the run ended before it could be judged"
+            return "the run ended before it could be checked"
         return gravest_title(self.verdict, self.causes)
 
 
@@ -257,6 +252,6 @@ def _forbidden(result: RunResult) -> str:
 
 def _kept(result: RunResult) -> str:
     if result.lost is None:
-        return "no check found a violation, but lost writes were not looked for"
+        return "no check found a violation, but the run was not checked for lost writes"
     lost = lost_of(result.lost, result.looked_for)
     return f"{lost}, and {result.mode} permits it" if result.lost else lost

@@ -1,12 +1,10 @@
 """Creates and finds the directories of runs.
 
 runs/20260131T101500Z-async-failover-s7/    one run, never overwritten
-    run.json        command line, versions, host, start and end
-    scenario.yaml   the scenario: run it again to reproduce
+    run.json        command line, versions, Git commit, host, start and end
+    scenario.yaml   the scenario, which can be run again to reproduce the result
     …               the recording, the results and the reports
-runs/latest         a link to the newest
-
-Finds the commit of Acked, and of the source of a system.
+runs/latest         a link to the newest run
 """
 
 import contextlib
@@ -91,7 +89,7 @@ class RunInfo(Struct, frozen=True, kw_only=True):
 def create(root: Path, name: str, seed: int, now: datetime) -> Path:
     """Create a unique directory for a run in `root`, and point `root/latest` at it.
 
-    The directory stays locked while this process or its forks live. Leftovers of killed runs are removed first.
+    The directory stays locked until this process and its forks exit. Leftovers of killed runs are removed first.
     """
     with explain_write_errors(root, ELSEWHERE):
         root.mkdir(parents=True, exist_ok=True)
@@ -149,7 +147,7 @@ def find(run: Path) -> Path:
     """
     directory = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
     try:
-        directory.stat()  # since Python 3.14, `is_dir` hides why a path can't be reached
+        directory.stat()  # since Python 3.14, `is_dir` hides why a path cannot be reached
     except OSError as error:
         if error.errno in (errno.EACCES, errno.ENAMETOOLONG):
             raise UsageError(f"{run}: {error.strerror}") from error
@@ -198,7 +196,7 @@ def info_of(directory: Path) -> RunInfo | None:
 
 
 def in_progress(directory: Path) -> bool:
-    """Return whether a command still works in a directory. The kernel releases the lock of a killed command."""
+    """Return whether a command is still using a directory. The kernel releases the lock of a killed command."""
     try:
         with lock_if_unused(directory) as free:
             return not free
@@ -207,7 +205,7 @@ def in_progress(directory: Path) -> bool:
 
 
 def ended(info: RunInfo, now: datetime) -> RunInfo:
-    """Return `info` with the end of the run."""
+    """Return a copy of `info` with `now` as the end time."""
     return msgspec.structs.replace(info, ended=now.astimezone(UTC).isoformat(timespec="seconds"))
 
 
@@ -217,7 +215,7 @@ def _unique(root: Path, stem: str) -> Path:
         with contextlib.suppress(FileExistsError):
             directory.mkdir()
             return directory
-    raise UsageError(f"{root}: a thousand runs called {stem} already; name another place with --results")
+    raise UsageError(f"{root}: a thousand runs are already called {stem}; name another place with --results")
 
 
 def _refuse_real_latest(root: Path) -> None:
@@ -244,7 +242,10 @@ _DIFF = ("git", "--no-optional-locks", "diff-index", "--patch", "--binary", "--s
 
 
 def of_checkout(directory: Path) -> str:
-    """Return the commit of the Git checkout around `directory`, or "". Changes add "-dirty" and their hash."""
+    """Return the commit of the Git checkout that contains `directory`, or "" if there is no checkout.
+
+    If there are uncommitted changes, "-dirty-" and a hash of the changes are appended.
+    """
 
     def git(argv: tuple[str, ...]) -> bytes:
         return subprocess.run(argv, cwd=directory, capture_output=True, timeout=30, check=True).stdout

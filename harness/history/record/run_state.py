@@ -1,6 +1,7 @@
-"""The progress of a run. The phases fill it in, and the judge reads it.
+"""The two files that record how far a run got.
 
-How far a run has got. The run appends a line to this file, and every live view shows the last line.
+The phases of a run fill in a `RunState`, which is saved for the analysis. While the run is in progress, it also
+appends `RunProgress` lines to a second file, and live displays show the last line.
 """
 
 import os
@@ -21,11 +22,10 @@ STATE_FILE = "course.json"
 
 
 class RunState(Struct, kw_only=True):
-    """How far a run got. Times are nanoseconds since the history's origin, and None means "not reached".
+    """How far a run got. Times are nanoseconds since the history's origin, or None if the run ended earlier.
 
-    The clients ran from `started_ns` to `stopped_ns`. `unsettled` says why the final reads may not show the final
-    state. `installed` names the third-party checkers that were installed during the run.
-    `harness.api.RecordedRun` and `harness.history.record.result.RunResult` explain the other fields.
+    The clients ran from `started_ns` to `stopped_ns`. Fields without a docstring are described in
+    `harness.api.RecordedRun` or `harness.history.record.result.RunResult`.
     """
 
     started_ns: int | None = None
@@ -42,19 +42,21 @@ class RunState(Struct, kw_only=True):
     catching_up: Mapping[str, int | None] = {}
     inspections: Mapping[str, Inspection] = {}
     unsettled: str | None = None
+    """Why the final reads may not show the final state."""
     skipped: str | None = None
     left_out: Mapping[int, str] = {}
-    """The numbers of the steps that these machines did without, each with the reason."""
+    """The indexes of the fault steps that the backend skipped, each with the reason."""
     interrupted: bool = False
     cut_short: bool = False
     error: str | None = None
     stranger: bool = False
-    """Whether another server took a port of the system. The history may then hold that server's answers."""
+    """Another server took one of the system's ports. The history may then contain that server's answers."""
     warnings: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     saturation: Saturation | None = None
     sealed: bool = False
     installed: tuple[str, ...] = ()
+    """The third-party checkers that were installed at the time of the run."""
     version: str = ""
     server: ServerOrigin | None = None
     settings: tuple[ServerSetting, ...] = ()
@@ -73,10 +75,10 @@ _TAIL_BYTES = 1 << 16
 
 
 class RunProgress(Struct, frozen=True, kw_only=True):
-    """The state of a run at one moment. Nothing in it is a verdict.
+    """A snapshot of a run in progress. It contains no verdict.
 
-    `left_s` is the time that the clients still have, and None while they don't run. `rate` counts successful
-    operations a second, and `latency` is that of acknowledged writes; both cover about the last second.
+    `left_s` is the clients' remaining time, or None while they are not running. `rate` is the number of successful
+    operations per second, and `latency` is measured on acknowledged writes. Both cover about the last second.
     """
 
     name: str

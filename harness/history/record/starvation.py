@@ -1,7 +1,7 @@
 """Records the periods in which the host was short of CPU time.
 
-A starved harness or node runs into timeouts that say nothing about the system. This record shows whether
-starvation explains an inconclusive run.
+A harness or a node that is starved of CPU time runs into timeouts that are not the system's fault. This record
+shows whether starvation explains an inconclusive run.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from harness.history.recorder import LineFile
 FILE = "starvation.jsonl"
 
 LATE_S = 0.25
-"""An event loop that is this late counts as starved, because the timeouts of nodes are of this order."""
+"""An event loop delayed by this much counts as starved, because the nodes have timeouts of similar length."""
 
 WAITING = 0.9
 """The host counts as starved if a process waits for a CPU for this fraction of the time."""
@@ -70,7 +70,7 @@ def _running() -> int:
 
 
 async def watch(clock: Clock, file: LineFile) -> None:
-    """Record periods of starvation until cancelled."""
+    """Record periods of starvation until canceled."""
     waits = CpuPressure()
     with contextlib.suppress(DirectoryError):  # the history's recorder reports a full disk
         while True:

@@ -1,4 +1,4 @@
-"""The JSON summaries of runs. `acked list schemas` publishes them."""
+"""The summaries of runs that `--json` prints. `acked list schemas` publishes their schemas."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -27,7 +27,7 @@ from harness.verdict import NOT_APPLICABLE, Verdict
 
 
 class CheckLine(Struct, frozen=True, kw_only=True):
-    """The summary of one check. A check that did not apply has no verdict, and its summary says why."""
+    """The summary of one check. If the check did not apply, it has no verdict and `summary` gives the reason."""
 
     checker: str
     verdict: Verdict | None
@@ -42,7 +42,7 @@ class CheckLine(Struct, frozen=True, kw_only=True):
 
     @property
     def outcome(self) -> str:
-        """The word to show."""
+        """The text to display: the verdict, or "not applicable"."""
         return self.verdict or NOT_APPLICABLE
 
     @property
@@ -52,7 +52,7 @@ class CheckLine(Struct, frozen=True, kw_only=True):
 
 
 class FirstTry(Struct, frozen=True, kw_only=True):
-    """The first of two tries of a run. `starved` describes a shortage of CPU time, if there was one."""
+    """The first attempt of a retried run. `starved` describes a shortage of CPU time, if there was one."""
 
     verdict: Verdict
     why: str
@@ -62,30 +62,28 @@ class FirstTry(Struct, frozen=True, kw_only=True):
 
 
 class Confidence(Struct, frozen=True, kw_only=True):
-    """The strength of the evidence that failovers lose no write.
-
-    `tally` gives the counts in words. `sentence` adds the bound, and is None unless the runs justify one.
-    `weaknesses` are whole sentences.
-    """
+    """The strength of the evidence that failovers lose no writes."""
 
     writes: int
     lost: int
     failovers: int
     tally: str
+    """The counts, in words."""
     sentence: str | None
+    """The counts together with a statistical bound. None if the runs do not justify a bound."""
     weaknesses: tuple[str, ...]
+    """Sentences that describe the limits of the evidence."""
 
 
 class RunSummary(Struct, frozen=True, kw_only=True):
-    """The output of `acked run --json`, and a run in the result of a batch.
+    """The output of `acked run --json`, and the entry for one run in the result of a batch.
 
-    Most fields come from `RunResult`, and `seconds` is the total duration. Only the runs of a batch have a
-    `title`, which is the same on all backends. Only those of the matrix have a `fault`, which names
-    their failure or their single fault. A run is `flaky` if it passed only after a `first_try` without a verdict.
+    Most fields are described in `RunResult`. Here, `seconds` is the total duration.
     """
 
     name: str
     title: str = ""
+    """For a run in a batch: a title that is the same on all backends."""
     backend: str = ""
     mode: str
     system: str = ""
@@ -93,6 +91,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     server: ServerOrigin | None = None
     settings: tuple[ServerSetting, ...] = ()
     fault: str | None = None
+    """For a run in the matrix: the name of its fault scenario, or of its single fault."""
     variant: str = ""
     verdict: Verdict
     headline: str = ""
@@ -129,6 +128,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     directory: str | None
     first_try: FirstTry | None = None
     flaky: bool = False
+    """The run passed only when it was retried after a first attempt that reached no verdict."""
 
     @property
     def outcome(self) -> str:
@@ -145,7 +145,9 @@ def summarise(result: RunResult, *, directory: Path | None) -> RunSummary:
     fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
-    broken = struck(result.injections, [Effect.DISK_FAILED])  # a server is right to stop there
+    broken = struck(
+        result.injections, [Effect.DISK_FAILED]
+    )  # a server is expected to exit after a disk error
     unexpected_exits = tuple(
         unexpected_exit
         for unexpected_exit in result.unexpected_exits
@@ -174,7 +176,7 @@ def side_by_side(test_cases: Sequence[RunSummary]) -> Mapping[str, Mapping[str, 
 
 
 def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
-    """Return the backends that stand side by side, in order."""
+    """Return the backends that appear in `side_by_side`, in order."""
     return tuple(
         dict.fromkeys(backend for by_backend in side_by_side(test_cases).values() for backend in by_backend)
     )
@@ -192,7 +194,7 @@ class MeasuredValue(Struct, frozen=True):
 
 
 class Comparison(Struct, frozen=True, kw_only=True):
-    """The example comparison of sync modes. Each row has one value for each mode."""
+    """The table that compares replication modes. Each row has one value for each mode."""
 
     modes: tuple[str, ...]
     rows: Mapping[str, tuple[MeasuredValue, ...]]

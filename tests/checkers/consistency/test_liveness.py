@@ -142,7 +142,7 @@ def test_a_process_that_exits_is_a_violation_even_if_the_cluster_could_not_recov
         is Verdict.FAILED
     )
     permitted = run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,))
-    assert permitted.summary == "not expected to recover: only an operator makes a primary"
+    assert permitted.summary == "not expected to recover: only an operator can promote a node"
 
 
 def test_liveness_is_inconclusive_if_recovery_was_not_tried():
@@ -251,7 +251,7 @@ def test_an_operator_may_recover_a_cluster_that_cannot_elect_a_primary(mode):
     result = run_checker(with_rescue(*TWO_DISKS, mode=mode), recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
     assert result.summary == (
-        "too few members are sure to have kept their disks: faults struck those of n1, n2; "
+        "too few members are sure to have kept their data: faults affected the disk of n1, n2; "
         "so an operator promoted n3, and all nodes agreed again"
     )
 
@@ -260,7 +260,7 @@ def test_under_manual_failover_an_operator_may_always_help():
     script = with_rescue(injection(0, "kill", "n1"), failover=Failover.MANUAL)
     result = run_checker(script, recovered=True, settled=True, final_primary="n3")
     assert result.verdict is Verdict.PASSED
-    assert result.summary.startswith("only an operator makes a primary; so an operator promoted n3")
+    assert result.summary.startswith("only an operator can promote a node; so an operator promoted n3")
 
 
 @pytest.mark.parametrize(
@@ -314,8 +314,8 @@ def test_a_cluster_that_cannot_have_a_primary_must_say_so():
     result = run_checker(too_few_disks(), recovered=False)
     assert result.verdict is Verdict.FAILED
     assert result.summary == (
-        "no node reports that it is waiting, though too few members are sure to have kept their disks: "
-        "faults struck those of n1, n2"
+        "no node reports that it is waiting, though too few members are sure to have kept their data: "
+        "faults affected the disk of n1, n2"
     )
     early = replace(WAITS, at_ns=8)
     assert run_checker(too_few_disks(early), recovered=False).verdict is Verdict.FAILED, (

@@ -60,9 +60,7 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
     assert result.verdict is Verdict.FAILED
     assert result.forbidden == result.lost != 0
     assert run_analysis.analyse(Recording(tmp_path)).forbidden == result.forbidden
-    assert (
-        "judged as for a system that reports nothing" in run_page.write_run(Recording(tmp_path)).read_text()
-    )
+    assert "checked without node events" in run_page.write_run(Recording(tmp_path)).read_text()
 
 
 def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_path: Path) -> None:

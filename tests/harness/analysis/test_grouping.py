@@ -200,7 +200,7 @@ LOST = "3 of 1,200 acknowledged writes were lost, and "
     [
         ("passed", {"lost": 0}, "0 of 1,200 acknowledged writes were lost"),
         ("passed", {"lost": 3}, LOST + "async permits it"),
-        ("passed", {}, "no check found a violation, but lost writes were not looked for"),
+        ("passed", {}, "no check found a violation, but the run was not checked for lost writes"),
         (
             "failed",
             {"lost": 3, "forbidden": 3, "error": "x", "interrupted": True},
@@ -214,7 +214,7 @@ LOST = "3 of 1,200 acknowledged writes were lost, and "
         ),
         ("error", {"error": "n1 did not start\nits log"}, "n1 did not start"),
         ("inconclusive", {"skipped": "no FUSE"}, "the run was skipped: no FUSE"),
-        ("inconclusive", {"interrupted": True}, "the run was interrupted before it could be judged"),
+        ("inconclusive", {"interrupted": True}, "the run was interrupted before it could be checked"),
     ],
 )
 def test_every_outcome_has_a_headline(verdict, fields, headline):

@@ -1,4 +1,4 @@
-"""A slip in a plugin is refused with its cure, and a sound plugin may have helpers with ordinary names."""
+"""A mistake in a plugin is rejected with a suggested fix, and a correct plugin may have helper methods."""
 
 import re
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from nodes.systems import reference
 
-SOUND = """\
+CORRECT = """\
 from harness.api import *
 class Mine(System):
     modes = (Mode.ASYNC, Mode.SYNC)
@@ -40,9 +40,9 @@ def build(tmp_path: Path) -> Build:
 
 
 @pytest.mark.parametrize("member", ["modes", "ports", "timeouts", "contract", "start", "status", "client"])
-def test_a_member_on_which_verdicts_rest_has_no_default(build: Build, member: str) -> None:
+def test_a_member_that_verdicts_depend_on_has_no_default(build: Build, member: str) -> None:
     with pytest.raises(UsageError, match=f"lacks.* `?{member}"):
-        build(SOUND.replace(f" {member}", " _gone", 1))
+        build(CORRECT.replace(f" {member}", " _gone", 1))
 
 
 def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build) -> None:
@@ -81,9 +81,9 @@ def test_the_store_is_refused_if_its_timeouts_are_called_deadlines(build: Build)
         ("pass\nclass Mine: ...", "not a subclass of harness.api.System"),
     ],
 )
-def test_a_slip_is_refused_with_its_cure(build: Build, line: str, said: str) -> None:
+def test_a_mistake_is_rejected_with_a_suggested_fix(build: Build, line: str, said: str) -> None:
     with pytest.raises(UsageError, match=re.escape(said)):
-        build(f"{SOUND}    {line}")
+        build(f"{CORRECT}    {line}")
 
 
 def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) -> None:
@@ -115,7 +115,7 @@ def test_ordinary_names_and_the_advised_underscore_are_accepted(build: Build) ->
     ]
     lines = [INIT + "; ".join(f"self.{name} = 1" for name in values)]
     lines += (f"async def {name}(self): ..." for name in methods)
-    system = build(SOUND + "class Mine(Mine):\n" + "".join(f"    {line}\n" for line in lines))
+    system = build(CORRECT + "class Mine(Mine):\n" + "".join(f"    {line}\n" for line in lines))
     assert system.name == "Mine"
     assert plugins.implements(system, System.start) and not plugins.implements(system, System.promote)
 
@@ -125,18 +125,18 @@ def test_a_mode_that_the_class_or_the_contract_lacks_is_refused(
     build: Build, mode: Mode, allowed: tuple
 ) -> None:
     with pytest.raises(SettingError) as caught:
-        build(SOUND, mode)
+        build(CORRECT, mode)
     assert (caught.value.field, caught.value.allowed) == ("mode", allowed)
 
 
 def test_a_system_that_reads_no_settings_refuses_them(build: Build) -> None:
     with pytest.raises(SettingError, match="fsync"):
-        build(SOUND, fsync=False)
+        build(CORRECT, fsync=False)
 
 
 def test_an_error_of_a_constructor_names_the_plugin(build: Build) -> None:
-    with pytest.raises(PluginError, match=r"mine.py:Mine can't be made: ZeroDivisionError"):
-        build(f"{SOUND}    {INIT}1 / 0")
+    with pytest.raises(PluginError, match=r"mine.py:Mine cannot be created: ZeroDivisionError"):
+        build(f"{CORRECT}    {INIT}1 / 0")
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ def test_an_error_of_a_constructor_names_the_plugin(build: Build) -> None:
         (Workload, "append", "needed_checkers = 'bank'", "needed_checker"),
     ],
 )
-def test_other_plugins_are_held_to_their_base_class(
+def test_other_plugins_are_validated_against_their_base_class(
     tmp_path: Path, base: type[plugins.Plugin], parent: str, line: str, meant: str
 ) -> None:
     ours = plugins.load(base, parent)

@@ -1,4 +1,4 @@
-"""What Acked's operator does to a living primary, on servers that are only a role and a position."""
+"""Promotions and switchovers by `ReplicaGroup` while the primary is running, tested with fake servers."""
 
 import asyncio
 import functools

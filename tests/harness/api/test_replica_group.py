@@ -1,4 +1,4 @@
-"""A slip in a server is refused at the start. At a failover, it would look like a failure of the database."""
+"""A mistake in a `ReplicatedServer` is rejected at startup. In a failover, it would look like a database bug."""
 
 import asyncio
 import re

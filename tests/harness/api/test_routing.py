@@ -11,7 +11,7 @@ from tests.support.fakes.store import StubSystem
 
 
 class Told(StubSystem):
-    """Its nodes say what the test tells them. It notes each write and each close."""
+    """A system whose statuses are set by the test. It records each write and each close."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -68,7 +68,7 @@ def test_a_client_leaves_its_primary_only_after_an_error_or_a_change_of_role(err
     assert system.log == ["n1", "n1", "close n1", "n2", "close n2", "n3", "close n3"]
 
 
-def test_a_status_needs_no_time_out_of_its_own() -> None:
+def test_a_status_needs_no_timeout_of_its_own() -> None:
     system = StubSystem()
     system.status = lambda node: asyncio.sleep(3600)
     with asyncio.Runner(loop_factory=VirtualLoop) as runner, pytest.raises(NodeError, match="n1: timed out"):

@@ -26,7 +26,7 @@ class OwnAccount(ServiceAccount):
         return ["env", f"--chdir={self.home}", *argv]
 
 
-def test_the_first_offer_wins_in_all_processes_until_the_command_ends(tmp_path, monkeypatch):
+def test_the_first_stored_value_wins_in_all_processes_until_the_command_ends(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     offer = "from harness.api import sharing; sharing.keep('key', b'first')"
     with sharing.share():

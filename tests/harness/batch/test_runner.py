@@ -79,7 +79,7 @@ def test_a_skipped_run_starts_no_process(tmp_path: Path) -> None:
 def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) -> None:
     (tmp_path / "test_cases" / "passed.stdout").mkdir(parents=True)
     passed, failed = work(tmp_path, "passed", "failed", jobs=1).test_cases
-    assert "passed.stdout: can't be written: Is a directory" in passed.example.first_try.why
+    assert "passed.stdout: cannot be written: Is a directory" in passed.example.first_try.why
     assert failed.state == "failing"
 
 

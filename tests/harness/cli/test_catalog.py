@@ -48,7 +48,7 @@ def test_faults_of_all_packages_are_listed_with_their_machines_and_defaults(tmp_
     (info / "METADATA").write_text("Name: theirs\nVersion: 1\n")
     (info / "entry_points.txt").write_text("[acked.faults]\nwarp = theirs:Warp\nbroken = gone:Gone\n")
     faults = list_entries("faults", PYTHONPATH=str(tmp_path))
-    assert "can't be loaded" in faults.pop("broken")["description"][0]
+    assert "cannot be loaded" in faults.pop("broken")["description"][0]
     warp = faults.pop("warp")
     assert warp["description"] == ["Warps the clocks."]
     assert defaults(warp).items() >= {("warp.factor", 9), ("target", "all")}

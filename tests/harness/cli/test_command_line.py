@@ -149,7 +149,7 @@ def test_a_plugin_that_raises_is_named_and_its_traceback_kept(
         assert (code, out) == (3, "")
         file = (tmp_path / "runs" / "latest").resolve() / "error.txt"
         assert err == (
-            f"acked: system reference can't be made: ValueError: my own mistake; the traceback is in {file}\n"
+            f"acked: system reference cannot be created: ValueError: my own mistake; the traceback is in {file}\n"
         )
         assert "in fail" in file.read_text()
 
@@ -326,7 +326,7 @@ def test_an_unchecked_run_prints_the_command_that_checks_it(
     directory = ran[0][1]
     assert code == 130
     assert out.splitlines() == [
-        "INCONCLUSIVE: the run was interrupted before it could be judged",
+        "INCONCLUSIVE: the run was interrupted before it could be checked",
         "",
         "tail (mode async, seed 3)",
         f"  not checked; `acked check {directory}` checks what was recorded",

@@ -86,7 +86,7 @@ def test_the_json_export_has_the_fields_that_elle_cli_reads(tmp_path):
 
 def test_an_export_that_cannot_be_written_raises_an_error(tmp_path, monkeypatch):
     table = History.of(OURS)
-    with pytest.raises(UsageError, match="can't be written"):
+    with pytest.raises(UsageError, match="cannot be written"):
         export(table, tmp_path / "no" / "h.edn", "edn")
     with pytest.raises(DirectoryError, match="No space left"):
         export(table, Path("/dev/full"), "edn")

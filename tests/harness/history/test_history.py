@@ -210,11 +210,11 @@ def test_a_truncated_last_line_is_left_out_and_flagged(cut: int) -> None:
         (lambda lines: [lines[0][:-1]], r"history.jsonl:1: nothing was recorded"),
         (lambda lines: [*lines[:3], b"\x00\x00\xff\n", *lines[4:]], r"history.jsonl:4: damaged line"),
         (lambda lines: [*lines[:-1], lines[-1][:-9] + b"\n"], r"history.jsonl:8: damaged line"),
-        (lambda lines: [lines[0], *lines[2:]], r"history.jsonl:\d: damaged line: neither"),
-        (lambda lines: [*lines[:2], lines[1], *lines[2:]], r"history.jsonl:3: damaged line: neither"),
+        (lambda lines: [lines[0], *lines[2:]], r"history.jsonl:\d: damaged line: this is neither"),
+        (lambda lines: [*lines[:2], lines[1], *lines[2:]], r"history.jsonl:3: damaged line: this is neither"),
         (lambda lines: [*lines[:2], b'{"id":0,"return":0,"outcome":"ok"}\n'], r"returns before its call"),
-        (lambda lines: [*lines[:4], lines[3]], r"history.jsonl:5: damaged line: neither"),
-        (lambda lines: [*lines[:4], lines[2]], r"history.jsonl:5: damaged line: neither"),
+        (lambda lines: [*lines[:4], lines[3]], r"history.jsonl:5: damaged line: this is neither"),
+        (lambda lines: [*lines[:4], lines[2]], r"history.jsonl:5: damaged line: this is neither"),
         (lambda lines: [*lines[:2], b'{"id":0,"return":4}\n'], r":3: damaged line: a return needs"),
         (lambda lines: [lines[0], b'{"id":0,"call":4}\n'], r":2: damaged line: a call needs"),
         (lambda lines: [lines[0], lines[1].replace(b'"call":1', b'"call":-1')], r":2: .* is negative"),
@@ -240,7 +240,7 @@ def test_a_value_that_json_cannot_encode_raises_a_harness_error(path: Path) -> N
         recorder = Recorder(spool.open(path), ORIGIN)
         for value in (object(), "\udcff"):
             recorder.call(Invocation(f="get"), process=0, call_ns=1)
-            with pytest.raises(HarnessError, match="can't be recorded"):
+            with pytest.raises(HarnessError, match="cannot be recorded"):
                 recorder.ok(0, return_ns=1, reply=Reply(value=value))
         recorder.failed(0, return_ns=3, outcome=Outcome.INFO, error="odd \udcff bytes")
     (first, *_) = read_recorded(path)

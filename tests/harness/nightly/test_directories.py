@@ -183,7 +183,7 @@ def test_a_linked_journal_is_not_written_through(directory, tmp_path):
     (theirs := tmp_path / "theirs").write_text("precious")
     (directory / "journal.jsonl").unlink()
     (directory / "journal.jsonl").symlink_to(theirs)
-    with pytest.raises(UsageError, match="can't be written"):
+    with pytest.raises(UsageError, match="cannot be written"):
         batch_directory.add_run(directory, RUNS[0])
     assert theirs.read_text() == "precious"
 

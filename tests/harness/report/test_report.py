@@ -344,7 +344,7 @@ def test_a_verification_links_the_pages_of_its_test_cases(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     "content,message",
     [
-        (None, "can't be read: No such file or directory"),
+        (None, "cannot be read: No such file or directory"),
         (b"{", "damaged: Input data was truncated"),
         (b'{"name": 3}', "damaged: Expected `str`, got `int` - at `$.name`"),
     ],

@@ -349,7 +349,7 @@ def test_a_stray_cancellation_in_a_status_call_ends_the_run_as_an_error(tmp_path
     fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "status", gives_up))
     result = fake.execute()
     assert result.verdict is Verdict.ERROR
-    assert result.error == "the status of n1 gave up by itself (CancelledError)"
+    assert result.error == "the status of n1 raised CancelledError although it was not canceled"
     assert "the run ended before it was known whether the system recovers" in fake.found(result)
     assert fake.cluster.downs == 1
 

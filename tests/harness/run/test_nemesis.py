@@ -269,7 +269,7 @@ def test_a_stray_cancellation_in_a_fault_is_an_error_and_the_heal_is_attempted(
     fault.fail[stage_name] = asyncio.CancelledError()
     (injection,) = run_schedule([(step(for_s=0.0), fault)], tmp_path, to_the_end)
     assert (injection.error or "").startswith(f"{stage_name}: the ")
-    assert "gave up by itself (CancelledError)" in (injection.error or "")
+    assert "raised CancelledError although it was not canceled" in (injection.error or "")
     assert fault.heals == (3 if stage_name == "heal" else 1)
     assert injection.heal_proven is (stage_name != "heal")
 
@@ -283,7 +283,7 @@ def test_a_stray_cancellation_in_a_status_call_is_an_error_of_the_injection(tmp_
         await to_the_end(fake)
 
     (injection,) = run_schedule([(step(0.01, "primary"), KillFault())], tmp_path, steer)
-    assert injection.error == "no target: the status of n1 gave up by itself (CancelledError)"
+    assert injection.error == "no target: the status of n1 raised CancelledError although it was not canceled"
     assert not injection.idle, "an error does not make a fault idle"
 
 

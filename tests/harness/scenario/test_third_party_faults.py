@@ -111,7 +111,7 @@ def test_fuzzing_runs_with_a_third_party_fault(packages: Path, tmp_path: Path) -
         ),
         (
             "import not_there\n",
-            "fault 'as-kill' (theirs:AsKill) can't be loaded: No module named 'not_there'",
+            "fault 'as-kill' (theirs:AsKill) cannot be loaded: No module named 'not_there'",
         ),
         ("1 / 0\n", "the fault as-kill cannot be loaded: ZeroDivisionError: division by zero"),
     ],

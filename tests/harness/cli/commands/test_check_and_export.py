@@ -112,7 +112,7 @@ def test_a_history_that_lacks_an_operation_is_damaged_and_proves_no_violation(ac
     lines = (run / "history.jsonl").read_text().splitlines(keepends=True)
     (run / "history.jsonl").write_text("".join(line for line in lines if not line.startswith('{"id":2,')))
     code, _, err = acked("check", str(run))
-    assert code == 3 and "damaged line: neither the next call" in err
+    assert code == 3 and "damaged line: this is neither the next call" in err
 
 
 def test_export_refuses_to_overwrite_a_record_of_the_run(acked, run):
@@ -149,7 +149,7 @@ def test_a_batch_that_passed_is_an_error_if_its_report_cannot_be_written(acked, 
     (batch / "report.html").unlink()
     (batch / "report.html").mkdir()
     code, _, err = acked("check", str(batch))
-    assert code == 3 and "report.html: can't be written" in err
+    assert code == 3 and "report.html: cannot be written" in err
 
 
 def test_check_says_how_to_finish_a_batch_that_was_killed(acked, batch):

@@ -65,7 +65,7 @@ def test_the_true_time_lies_within_the_alignment_error(
 def test_the_true_time_lies_within_the_alignment_error_across_reboots(
     uptimes: list[int], life: int, moment: float
 ) -> None:
-    """Each life lasts a minute; its clock starts wherever it likes, also where a former one had been already."""
+    """Each boot lasts a minute. Its clock starts at any value, and may repeat readings of an earlier boot."""
     minute = 60 * SECOND
     samples = [
         ClockSample(

@@ -87,7 +87,9 @@ def test_a_truncated_line_is_left_out_and_other_damage_is_reported(tmp_path: Pat
 
 def test_a_report_that_its_system_cannot_read_is_named(tmp_path: Path) -> None:
     keep(tmp_path, [("n1", b"1001 a"), ("n1", b"odd")])
-    with pytest.raises(DamagedError, match=r"n1.jsonl:2: the system can't read its own report: ValueError"):
+    with pytest.raises(
+        DamagedError, match=r"n1.jsonl:2: the adapter cannot parse this node event: ValueError"
+    ):
         node_events.read(tmp_path, NODES, Timed(), ORIGIN)
 
 
@@ -106,7 +108,7 @@ def test_a_full_disk_is_remembered_and_raises_nothing(
     assert "No space left" in str(recorder.error)
 
 
-def test_evidence_is_truncated_at_its_size_limit_and_refused_for_judging(tmp_path: Path) -> None:
+def test_evidence_is_truncated_at_its_size_limit_and_not_used_for_checking(tmp_path: Path) -> None:
     warnings: list[str] = []
     recorder = EvidenceRecorder(limit_mb=1, warn=warnings.append)
     with Spool() as spool:
@@ -118,7 +120,7 @@ def test_evidence_is_truncated_at_its_size_limit_and_refused_for_judging(tmp_pat
     assert warnings == [
         "the evidence of n1 has reached 80% of its limit of 1 MB",
         "the evidence of n1 ends at its limit of 1 MB (log_limit_mb): "
-        "the whole run is judged as for a system that reports nothing",
+        "the whole run is checked without node events",
     ]
     assert (tmp_path / "evidence" / "n1.jsonl").stat().st_size < 1 << 20
     assert node_events.read(tmp_path, ("n2",), Timed(), ORIGIN).complete
@@ -141,12 +143,12 @@ def test_node_times_are_converted_to_the_clock_of_the_harness(tmp_path: Path) ->
     assert [(event.at_ns, event.reason) for event in waiting(reported.events)] == [
         (100, "first"),
         (150, "second"),
-        (200, "late"),  # it can't have happened after it was heard of
+        (200, "late"),  # an event cannot have happened after it arrived
     ]
 
 
 def test_a_clock_that_restarts_after_a_power_cut_is_aligned_separately(tmp_path: Path) -> None:
-    """n1 shows 5000 to 5200 in both of its lives; n2 goes on. All of n1's second life comes after its first."""
+    """n1 shows 5000 to 5200 in both boots, and n2 keeps running. All events of n1's second boot come later."""
     recorder = EvidenceRecorder()
     with Spool() as spool:
         recorder.start(spool, tmp_path, NODES, ORIGIN)

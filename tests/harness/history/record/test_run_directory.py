@@ -1,4 +1,4 @@
-"""Run directories: unique under races, a link that is always there, one clear line when a disk refuses."""
+"""Run directories are unique under races, the `latest` link always exists, and write errors take one line."""
 
 import errno
 import os
@@ -116,14 +116,14 @@ def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
         run_directory.create(tmp_path / "file" / "runs", "kill", 7, NOW)
     assert str(caught.value) == (
-        f"{tmp_path}/file/runs: can't be written: Not a directory; name another place with --results"
+        f"{tmp_path}/file/runs: cannot be written: Not a directory; name another place with --results"
     )
 
 
 def test_a_full_disk_is_named(tmp_path: Path) -> None:
     with pytest.raises(DirectoryError) as caught, files.explain_write_errors(tmp_path):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-    assert str(caught.value) == (f"{tmp_path}: can't be written: No space left on device")
+    assert str(caught.value) == (f"{tmp_path}: cannot be written: No space left on device")
 
 
 def test_a_file_that_cannot_be_written_leaves_nothing(
@@ -134,7 +134,7 @@ def test_a_file_that_cannot_be_written_leaves_nothing(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self))
 
     monkeypatch.setattr(Path, "write_bytes", full)
-    with pytest.raises(DirectoryError, match=r"/file: can't be written: No space left on device$"):
+    with pytest.raises(DirectoryError, match=r"/file: cannot be written: No space left on device$"):
         files.write(tmp_path / "file", b"x")
     assert list(tmp_path.iterdir()) == []
 

@@ -1,4 +1,4 @@
-"""Starvation is made on purpose here: the loop is blocked, and the kernel's files are our own."""
+"""CPU starvation is recorded. The tests block the event loop and replace the kernel's files with fakes."""
 
 import asyncio
 import time

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Final
 
+from harness import renamed
+
 LONGEST_WORD: Final = 48
 """`brief` shortens longer words."""
 
@@ -45,6 +47,8 @@ def first_few(texts: Sequence[object], most: int) -> str:
 def suggest(wrong: str, allowed: Iterable[str]) -> str:
     """Return "; did you mean 'x'?" with the closest allowed spelling, or "". Case and separators are ignored."""
     plain = {_plain(name): name for name in allowed}
+    if (new := renamed.NAMES.get(wrong)) and _plain(new) in plain:
+        return f"; it was renamed to '{new}' in release 0.4."
     found = difflib.get_close_matches(_plain(wrong), plain, n=1)
     return f"; did you mean '{plain[found[0]]}'?" if found else ""
 

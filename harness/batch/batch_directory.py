@@ -102,15 +102,6 @@ def record_in(directory: Path) -> BatchRecord | None:
     return next(_records(directory, PROGRESS_FILE, BatchRecord, []), None)
 
 
-def refuse_old_format(directory: Path) -> None:
-    """Raise UsageError if Acked 0.3 recorded a batch in this directory."""
-    if any(directory.glob("shard-*-of-*.json")):
-        raise UsageError(
-            f"{directory}: Acked 0.3 recorded this batch, and this release cannot read its journal. "
-            "Move the directory away, or use another one."
-        )
-
-
 def read(directory: Path) -> Batch:
     """Read a batch, which may still be running. Raises DamagedError only if its record is not readable."""
     damaged: list[str] = []

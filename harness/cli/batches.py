@@ -241,7 +241,7 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     """Reopen the batch in the `--resume` directory, or return None if there is none. Raises UsageError."""
-    batch_directory.refuse_old_format(path)
+    run_directory.refuse_old_format(path)
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
     directory = run_directory.find(path)

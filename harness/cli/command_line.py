@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from harness import host
+from harness import host, renamed
 from harness.errors import AckedError, UsageError
 from harness.text import escape_invisible
 from harness.verdict import ExitCode, Verdict
@@ -86,7 +86,7 @@ def main(args: Sequence[str], command: click.Command = cli) -> int:
     except click.ClickException as error:
         context = error.ctx if isinstance(error, click.UsageError) else None
         path = context.command_path if context else "acked"
-        message = _masked(args, error.format_message())
+        message = _masked(args, _name_replacement(error) or error.format_message())
         click.echo(escape_invisible(f"{path}: {' '.join(message.split())}"), err=True)
         return _fail(args, ExitCode.USAGE, message)
     except (click.Abort, KeyboardInterrupt):
@@ -121,6 +121,20 @@ def interrupted(args: Sequence[str]) -> int:
     """Report that the user interrupted the command before it reached a verdict."""
     click.echo("acked: interrupted", err=True)
     return _fail(args, ExitCode.INTERRUPTED, "interrupted")
+
+
+def _name_replacement(error: click.ClickException) -> str | None:
+    """Return a message that names the replacement, if the error is about an option or a value of release 0.3."""
+    if isinstance(error, click.NoSuchOption) and error.ctx:
+        new = renamed.OPTIONS.get(error.option_name)
+        if any(new in each.opts for each in error.ctx.command.params):
+            return f"The option {error.option_name} was renamed to {new} in release 0.4."
+    if isinstance(error, click.BadParameter) and error.param and isinstance(error.param.type, click.Choice):
+        for old, new in renamed.NAMES.items():
+            replacements = [each for each in error.param.type.choices if each in (new, f"{new}s")]
+            if replacements and error.message.startswith(f"{old!r} "):
+                return f"The value {old} was renamed to {replacements[0]} in release 0.4."
+    return None
 
 
 def _masked(args: Sequence[str], message: str) -> str:

@@ -427,7 +427,7 @@ def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator
     if named[1:]:
         validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
         return
-    if not named:
+    if not named and _ENTRY.keys() >= set(entry.keys):  # an unknown field has been reported already
         validator.reject(entry["scenarios"], "missing; name `scenarios`, `faults`, `generated` or `bugs`")
     if generated.value == "all":
         yield _Search(validator.base)
@@ -459,7 +459,7 @@ def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequenc
         return (*columns, *offered.examples) if name == "all" else columns
     if name in offered.fault_scenarios:
         return [_MatrixTestCase(MatrixColumn(name), validator.base)]
-    return _files(node, name, ("matrix", "all", *offered.fault_scenarios), validator)
+    return _files(node, name, ("matrix", "all", "examples", *offered.fault_scenarios), validator)
 
 
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightlyTestCase:

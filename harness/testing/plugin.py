@@ -5,11 +5,12 @@ fixture is used. The project's other tests therefore start quickly, and work eve
 package called `nodes`.
 """
 
+import argparse
 import os
 from collections.abc import Generator, Iterator
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pytest
 
@@ -25,6 +26,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that choose where the tests run."""
     add = parser.getgroup("acked", "fault injection with Acked").addoption
     add("--acked-backend", metavar="NAME", help="Override the backend: sim, local, ssh, vagrant.")
+    add("--acked-machines", type=_refuse_old_option, help=argparse.SUPPRESS)
     add("--acked-nodes-file", metavar="FILE", type=Path, help="The hosts for --acked-backend=ssh.")
     add("--acked-seed", metavar="N", type=int, help="Override the seed.")
     add(
@@ -34,6 +36,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default="runs",
         help="Save the runs in this directory. Default: runs",
     )
+
+
+def _refuse_old_option(_: str) -> NoReturn:
+    raise argparse.ArgumentTypeError("it was renamed to --acked-backend in release 0.4")
 
 
 def pytest_configure(config: pytest.Config) -> None:

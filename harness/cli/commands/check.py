@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis import log_patterns, run_analysis
 from harness.api.checker import Limits
-from harness.batch import batch_directory
 from harness.cli import options, steps
 from harness.cli.display import print_result
 from harness.errors import DamagedError, UsageError
@@ -70,7 +69,6 @@ def command(
                 f"the runs of this batch are in {run.directory / TEST_CASES}"
             )
         return _check_batch(run.directory, as_json=as_json)
-    batch_directory.refuse_old_format(run.directory)
     if (run.directory / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "

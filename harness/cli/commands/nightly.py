@@ -25,6 +25,7 @@ from harness.cli.display import Display, print_result, say
 from harness.cli.progress import BatchProgress
 from harness.errors import DirectoryError, NodeError, UsageError
 from harness.files import hold
+from harness.history.record import run_directory
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.summary import CommandFailure
 from harness.nightly import directories, history_cache, history_page
@@ -69,14 +70,14 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
     if batch.resume and name:
         raise UsageError("--resume names the nightly run's directory, so leave out --name")
     if batch.resume:
-        batch_directory.refuse_old_format(batch.resume)
+        run_directory.refuse_old_format(batch.resume)
         if batch.resume.resolve() not in directories.nightly_runs_in(batch.resume.resolve().parent):
             raise UsageError(
                 f"--resume {batch.resume}: not a nightly run; to begin one there, use --results and --name"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
     for each in sorted(root.glob("*")):  # skipping an old nightly run would hide its failing seeds
-        batch_directory.refuse_old_format(each)
+        run_directory.refuse_old_format(each)
     with batch_directory.lock(root) as mine:
         if not mine:
             error = f"a nightly run is already running in {root}, so this command does nothing"

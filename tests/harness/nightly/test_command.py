@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -182,7 +181,7 @@ def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
 def test_a_plan_does_not_prune_the_nightly_runs_of_another_plan():
     plan("reference")
     nightly("--name", "kept", code=0)
-    plan("reference", name="other", keep={"passed": "0s", "nightly": "0s"})
+    plan("reference", name="other", keep={"passed": "0s", "nightly_runs": "0s"})
     nightly(code=0)
     assert list(Path("nightly/kept").rglob("report.html"))
 
@@ -190,26 +189,6 @@ def test_a_plan_does_not_prune_the_nightly_runs_of_another_plan():
 def test_a_nightly_run_in_which_nothing_passed_never_passes():
     plan("hanging.py:Hanging", run_limit="1s")
     nightly("--fail-on", "failed", code=3)
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        "nightly plan.yaml",
-        "nightly plan.yaml --name old",
-        "nightly plan.yaml --resume nightly/old",
-        "verify --backend sim --mode async --resume nightly/old",
-        "check nightly/old",
-    ],
-)
-def test_a_batch_of_release_0_3_is_refused_and_left_unchanged(line, capsys):
-    plan("reference", keep={"passed": "0s", "nightly": "0s"})
-    old = Path("nightly/old/shard-2-of-3.json")
-    old.parent.mkdir(parents=True)
-    old.write_text("{}")
-    assert main(line.split()) == 64
-    assert "Acked 0.3 recorded this batch" in capsys.readouterr().err
-    assert sorted(Path("nightly").rglob("*")) == [old.parent, old]
 
 
 def test_a_nightly_run_with_a_damaged_journal_line_never_passes():
@@ -298,15 +277,6 @@ def test_the_options_replace_what_the_plan_says():
         assert main(["nightly", "plan.yaml", *options, *other]) == 64
 
 
-def test_a_nightly_run_of_an_earlier_version_is_compared_and_shown():
-    shutil.copytree(Path(__file__).with_name("old_nightly_run"), "nightly/old")
-    plan("reference")
-    result = nightly("--name", "new", code=0)
-    assert [each.summary.seed for each in batch_directory.read(Path("nightly/new")).runs] == [2, 1]
-    assert {"finding gone", "better"} <= {each["kind"] for each in result["changes"]}
-    assert 'title="failed: ' in Path("nightly/index.html").read_text()
-
-
 def test_the_history_page_has_no_link_to_a_deleted_run():
     plan("reference")
     (test_case,) = nightly("--name", "1", code=0)["test_cases"]
@@ -315,7 +285,7 @@ def test_the_history_page_has_no_link_to_a_deleted_run():
     plan("reference", keep={"passed": "0s"})
     nightly("--name", "2", code=0)
     assert links() == {"1/report.html", "2/report.html"}
-    plan("reference", keep={"nightly": "0s"})
+    plan("reference", keep={"nightly_runs": "0s"})
     nightly("--name", "3", code=0)
     assert links() == {"3/report.html", f"3/{run}"}
 

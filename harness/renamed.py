@@ -1,0 +1,33 @@
+"""The names that users typed in release 0.3, and their replacements.
+
+The old names are not accepted. These tables let an error message name the replacement.
+"""
+
+OPTIONS = {
+    "--case": "--scenario",
+    "--failure": "--scenario",
+    "--folder": "--directory",
+    "--machines": "--backend",
+    "--night": "--name",
+}
+"""The options of the command line."""
+
+NAMES = {
+    "cases": "scenarios",
+    "cells": "test_cases",
+    "drawn": "generated",
+    "failures": "scenarios",
+    "flush-hold": "flush-stall",
+    "folder": "directory",
+    "holds": "passed",
+    "machines": "backend",
+    "nights": "nightly_runs",
+    "primary-cut-off": "primary-isolated",
+    "primary-lost": "primary-destroyed",
+    "promise": "guarantee",
+    "struck": "took-effect",
+    "textbook": "examples",
+    "timers": "timeouts",
+    "violated": "failed",
+}
+"""The fields of YAML files, and the values of fields and options."""

@@ -88,7 +88,7 @@ class Downtime:
         return evidence
 
 
-async def revive(world: World, name: str, *, on: str = "") -> Evidence:
+async def ensure_running(world: World, name: str, *, on: str = "") -> Evidence:
     """Start the server on a node unless it is running. `on` describes the disk, for the text of the evidence."""
     if await database_pids(world.system, world.machine(name)):
         return Evidence(what=f"{name} runs", shown=True)
@@ -108,7 +108,7 @@ T = TypeVar("T")
 EvidenceItems = Evidence | tuple[Evidence, ...]
 
 
-def able(subject: object, capability: Callable[..., T]) -> T:
+def as_capability(subject: object, capability: Callable[..., T]) -> T:
     """Cast a machine or a cluster to a capability protocol. Raises HarnessError if it lacks the capability."""
     if not isinstance(subject, cast(type, capability)):
         raise HarnessError(f"{type(subject).__name__} lacks the capability {capability.__name__}")
@@ -165,7 +165,7 @@ class CrashOptions(Options, frozen=True):
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
         """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
         assert self.at is not None, "the options name a step"
-        target = able(world.machine(name), CrashPoints)
+        target = as_capability(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # a process can have only one tracer
             return await target.crash_at(self.at, count=self.count, power=power, within_s=self.within_s)
 

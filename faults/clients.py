@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Collection
 
-from faults.base import Downtime, able
+from faults.base import Downtime, as_capability
 from harness.api import (
     Capability,
     Effect,
@@ -81,7 +81,7 @@ async def _release(world: World, name: str) -> Evidence:
     ):
         downtime = Downtime()
         await downtime.begin(world, name)
-        await able(world.machine(name), Killable).kill()
+        await as_capability(world.machine(name), Killable).kill()
         evidence = await downtime.end(world, name)
         return Evidence(
             what=f"{stopped}, and left its data to the system; {evidence.what}", shown=evidence.shown

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import NodeFault, able
+from faults.base import NodeFault, as_capability
 from harness.api import (
     Capability,
     Clocks,
@@ -17,7 +17,7 @@ from harness.api import (
     SettingError,
     World,
 )
-from harness.api.planning import ONE, Column, FuzzSpec, InjectionSpec, Variant, aimed_at
+from harness.api.planning import ONE, Column, FuzzSpec, InjectionSpec, Variant, variants_for
 
 _MEASURE_S = 0.2
 _MILLION = 1_000_000
@@ -47,9 +47,9 @@ class ClockDrift(NodeFault):
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
         variants=(
-            *aimed_at("primary"),
+            *variants_for("primary"),
             Variant(label="primary-slow", target="primary", options={"ppm": -20_000}),
-            *aimed_at("replica"),
+            *variants_for("replica"),
         )
     )
 
@@ -62,7 +62,7 @@ class ClockDrift(NodeFault):
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
             self._touched.add(name)
-            await able(world.machine(name), Clocks).set_drift(self.key, self._ppm)
+            await as_capability(world.machine(name), Clocks).set_drift(self.key, self._ppm)
             return _rate_evidence(name, await _rate_ppm(world, name) - before, self._ppm)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
@@ -70,7 +70,7 @@ class ClockDrift(NodeFault):
             return Evidence(what=f"{name} had not been touched", shown=True)
         async with world.alone(name, "clocks"):
             before = await _rate_ppm(world, name)
-            await able(world.machine(name), Clocks).set_drift(self.key, 0)
+            await as_capability(world.machine(name), Clocks).set_drift(self.key, 0)
             evidence = _rate_evidence(name, await _rate_ppm(world, name) - before, -self._ppm)
         self._touched.discard(name)
         return evidence
@@ -97,9 +97,9 @@ class ClockJump(NodeFault):
     in_fuzzing = FuzzSpec(injection=_draw_jump)
     in_matrix = Column(
         variants=(
-            *aimed_at("primary"),
+            *variants_for("primary"),
             Variant(label="primary-back", target="primary", options={"by_s": -3600}),
-            *aimed_at("all"),
+            *variants_for("all"),
         )
     )
 
@@ -120,7 +120,7 @@ class ClockJump(NodeFault):
         return await self._jump(world, name, -self._by_ns)
 
     async def _jump(self, world: World, name: str, by_ns: int) -> Evidence:
-        clocks = able(world.machine(name), Clocks)
+        clocks = as_capability(world.machine(name), Clocks)
         async with world.alone(name, "clocks"):
             before = await clocks.read_clocks()
             await clocks.jump_clock(by_ns)
@@ -133,7 +133,7 @@ class ClockJump(NodeFault):
 
 async def _rate_ppm(world: World, name: str) -> float:
     """Measure how much faster a machine's monotonic clock runs than the harness's, in parts per million."""
-    loop, clocks = asyncio.get_running_loop(), able(world.machine(name), Clocks)
+    loop, clocks = asyncio.get_running_loop(), as_capability(world.machine(name), Clocks)
     begin_s, first = loop.time(), await clocks.read_clocks()
     await asyncio.sleep(_MEASURE_S)
     passed_s, last = loop.time() - begin_s, await clocks.read_clocks()

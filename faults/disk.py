@@ -10,19 +10,19 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from faults.base import NodeFault, T, able, is_off, revive
+from faults.base import NodeFault, T, as_capability, ensure_running, is_off
 from harness.api import (
     Capability,
-    CountsUse,
+    CountsDiskUse,
     DiskFault,
     DiskProbe,
     Draws,
     Effect,
     Evidence,
     FaultyDisk,
+    HasSimulatedTime,
     NodeError,
     Options,
-    OwnTime,
     RepairableDisk,
     RottingDisk,
     StallsFlushes,
@@ -63,14 +63,14 @@ class DiskLoss(NodeFault):
         return await self._downtime.end(world, name)
 
     async def _replace(self, world: World, name: str) -> None:
-        target = able(world.machine(name), WipeableDisk)
+        target = as_capability(world.machine(name), WipeableDisk)
         self._touched.add(name)
         await target.wipe()
         self._touched.discard(name)
         self._downtime.confirm(name)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        target = able(world.machine(name), WipeableDisk)
+        target = as_capability(world.machine(name), WipeableDisk)
         async with world.alone(name, "disk"):
             before, ran = await target.disk_identity(), set(await world.machine(name).alive())
             await self._replace(world, name)
@@ -105,7 +105,7 @@ class BitRot(NodeFault):
         self.effects = (Effect.BIT_FLIPPED if self._bits == 1 else Effect.DISK_DAMAGED,)
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
-        target = able(world.machine(name), RottingDisk)
+        target = as_capability(world.machine(name), RottingDisk)
         self._touched.add(name)
         try:
             async with world.alone(name, "disk"):
@@ -121,7 +121,7 @@ class BitRot(NodeFault):
         return Evidence(what=f"{name}: {plural(flipped, 'bit')} of its files flipped", shown=True)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        return await (revive_or_replace if name in self._touched else revive)(world, name)
+        return await (restart_or_replace_disk if name in self._touched else ensure_running)(world, name)
 
 
 _MS = 1_000_000
@@ -171,14 +171,14 @@ class BrokenDisk(NodeFault):
         """Restart the server if the fault may have made it exit."""
         if Effect.DISK_FAILED not in self.effects:
             return ()
-        if name not in self.spared and not isinstance(world.cluster, OwnTime):
+        if name not in self.spared and not isinstance(world.cluster, HasSimulatedTime):
             await _keeps_running(world, name)  # a real server may still be shutting down after the error
-        return (await revive(world, name),)
+        return (await ensure_running(world, name),)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        disk = able(world.machine(name), FaultyDisk)
-        self._before[name] = (await disk.disk_bites())[self.fault]
-        if isinstance(disk, CountsUse):
+        disk = as_capability(world.machine(name), FaultyDisk)
+        self._before[name] = (await disk.disk_fault_counts())[self.fault]
+        if isinstance(disk, CountsDiskUse):
             self._use[name] = await disk.disk_use(self.fault)
         await disk.break_disk(self.key, self.fault, amount=self._amount)
         if self._shown_by is None or (probe := await _probe(world, name)) is None:
@@ -200,7 +200,9 @@ class BrokenDisk(NodeFault):
 
     async def _count_hits(self, world: World, name: str) -> int:
         """Return how many times the fault has affected the server on a node."""
-        return (await able(world.machine(name), FaultyDisk).disk_bites())[self.fault] - self._before[name]
+        return (await as_capability(world.machine(name), FaultyDisk).disk_fault_counts())[
+            self.fault
+        ] - self._before[name]
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         if not await self._count_hits(world, name):
@@ -216,8 +218,8 @@ class BrokenDisk(NodeFault):
 
     async def _unused(self, world: World, name: str) -> bool:
         """Return whether the server is known to have made no disk request that the fault could affect."""
-        disk = able(world.machine(name), FaultyDisk)
-        return isinstance(disk, CountsUse) and await disk.disk_use(self.fault) == self._use[name]
+        disk = as_capability(world.machine(name), FaultyDisk)
+        return isinstance(disk, CountsDiskUse) and await disk.disk_use(self.fault) == self._use[name]
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         alone = await self._remove_fault(world, name)
@@ -257,7 +259,7 @@ class BrokenDisk(NodeFault):
     async def _remove_fault(self, world: World, name: str) -> bool:
         """End the fault on a node, and return False if another fault still affects the disk. Idempotent."""
         if name not in self._alone:
-            self._alone[name] = await able(world.machine(name), FaultyDisk).mend_disk(self.key)
+            self._alone[name] = await as_capability(world.machine(name), FaultyDisk).heal_disk(self.key)
         return self._alone[name]
 
 
@@ -343,14 +345,14 @@ class FlushStall(NodeFault):
     in_matrix = Column()
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        await able(world.machine(name), StallsFlushes).stall_flushes(self.key)
+        await as_capability(world.machine(name), StallsFlushes).stall_flushes(self.key)
         return ()
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         return await together(self._collect_evidence(world, name) for name in targets)
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
-        stall = await able(world.machine(name), StallsFlushes).flushes_stalled(self.key)
+        stall = await as_capability(world.machine(name), StallsFlushes).flushes_stalled(self.key)
         if not stall.for_ns:
             return idle(f"{name}: another fault kept its disk from stalling flushes", name)
         what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
@@ -359,7 +361,7 @@ class FlushStall(NodeFault):
         )
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        alone = await able(world.machine(name), StallsFlushes).release_flushes(self.key)
+        alone = await as_capability(world.machine(name), StallsFlushes).release_flushes(self.key)
         state = "flushes finish again" if alone else "healed; another fault still stalls its flushes"
         return Evidence(what=f"{name}: {state}", shown=True)
 
@@ -380,10 +382,10 @@ class LyingFlush(BrokenDisk):
 
     async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
         """Restart the server. Its disk may be replaced only if the fault had an effect on that node."""
-        return (await (revive if name in self.spared else revive_or_replace)(world, name),)
+        return (await (ensure_running if name in self.spared else restart_or_replace_disk)(world, name),)
 
 
-async def revive_or_replace(world: World, name: str) -> Evidence:
+async def restart_or_replace_disk(world: World, name: str) -> Evidence:
     """Start the server on a disk that may be damaged. If the server exits, start it on a blank disk."""
     if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs", shown=True)
@@ -396,7 +398,7 @@ async def revive_or_replace(world: World, name: str) -> Evidence:
     if not isinstance(target, WipeableDisk):
         return Evidence(what=f"{name} does not start on this disk", shown=False)
     await target.wipe()
-    return await revive(world, name, on="a blank disk")
+    return await ensure_running(world, name, on="a blank disk")
 
 
 async def _keeps_running(world: World, name: str) -> bool:
@@ -417,7 +419,7 @@ async def _keeps_running(world: World, name: str) -> bool:
 
 async def _probe(world: World, name: str) -> DiskProbe | None:
     """Probe a node's disk. Return None if the machine has no power."""
-    return await _unless_off(world, name, able(world.machine(name), FaultyDisk).probe_disk)
+    return await _unless_off(world, name, as_capability(world.machine(name), FaultyDisk).probe_disk)
 
 
 async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:

@@ -18,7 +18,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from faults import probes
-from faults.base import able
+from faults.base import as_capability
 from harness.api import (
     CLIENTS,
     Capability,
@@ -101,12 +101,12 @@ def cut_links(
     `seed` determines the random choices: the order of the ring, and which nodes are on each side of the bridge.
     The result is empty if the shape is impossible, such as a majority ring of two nodes.
     """
-    graph = shaped(shape, nodes, targets, direction=direction, seed=seed)
+    graph = build_graph(shape, nodes, targets, direction=direction, seed=seed)
     places = (*nodes, CLIENTS)
     return frozenset(pair for pair in itertools.permutations(places, 2) if not graph.has_edge(*pair))
 
 
-def shaped(
+def build_graph(
     shape: Shape,
     nodes: Sequence[str],
     targets: Collection[str],
@@ -215,7 +215,7 @@ class Partition(Fault):
 
     needs: tuple[Capability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
-    untold = (*Fault.untold, "brief")
+    internal_options = (*Fault.internal_options, "brief")
     in_fuzzing = FuzzSpec(
         injection=_draw_injection, between=_draw_bridge, isolating={"shape": Shape.ISOLATED.value}
     )
@@ -253,7 +253,7 @@ class Partition(Fault):
         self._links = cut_links(self._shape, nodes, targets, direction=self._direction, seed=self._seed)
         if not self._links:
             return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
-        switch = able(world.cluster, Switch)
+        switch = as_capability(world.cluster, Switch)
         # A counter is not zero if another fault already blocks the same link.
         self._before = await switch.dropped()
         await switch.cut(self.key, self._links)
@@ -281,7 +281,7 @@ class Partition(Fault):
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
 
     async def _count_dropped(self, world: World) -> tuple[Evidence, ...]:
-        now = await able(world.cluster, Switch).dropped()
+        now = await as_capability(world.cluster, Switch).dropped()
         counts = {link: now.get(link, 0) - self._before.get(link, 0) for link in sorted(self._links)}
         if not counts:
             return ()
@@ -295,5 +295,5 @@ class Partition(Fault):
             return (Evidence(what="no link had been cut", shown=True),)
         if self._probing:
             self._probing.cancel()
-        await able(world.cluster, Switch).mend(self.key)
+        await as_capability(world.cluster, Switch).restore_links(self.key)
         return (await probes.reopened(world, self._links, seed=self._seed),)

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import probes
-from faults.base import able
+from faults.base import as_capability
 from harness.api import (
     CLIENTS,
     Capability,
@@ -31,7 +31,7 @@ from harness.api import (
     derive,
     idle,
 )
-from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, Variant, aimed_at
+from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, Variant, variants_for
 from harness.tasks import cancel_and_wait, together
 from harness.text import plural
 
@@ -100,7 +100,7 @@ class Flaky(Fault):
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
         variants=(
-            *aimed_at("primary", "replica"),
+            *variants_for("primary", "replica"),
             Variant(label="primary-late", target="primary", options={"delay_ms": 100, "clients": True}),
         )
     )
@@ -123,7 +123,7 @@ class Flaky(Fault):
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         self._links = links_of(world, targets, clients=self._clients)
-        shaper = able(world.cluster, TrafficShaper)
+        shaper = as_capability(world.cluster, TrafficShaper)
         await shaper.shape(self.key, self._links, self._faults)
         self._before = await shaper.shaped()
         delayed = await self._delay(world) if self._faults.delay_ns else ()
@@ -131,7 +131,7 @@ class Flaky(Fault):
         return delayed
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        now = await able(world.cluster, TrafficShaper).shaped()
+        now = await as_capability(world.cluster, TrafficShaper).shaped()
         counts = {
             name: sum(
                 getattr(now.get(link, PacketCounts()), name)
@@ -148,7 +148,7 @@ class Flaky(Fault):
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
             return (Evidence(what="no link had been touched", shown=True),)
-        await able(world.cluster, TrafficShaper).unshape(self.key)
+        await as_capability(world.cluster, TrafficShaper).unshape(self.key)
         return (await probes.reopened(world, self._links),)
 
     async def _delay(self, world: World) -> tuple[Evidence, ...]:
@@ -221,7 +221,7 @@ class Clog(Fault):
         self._links = links_of(world, targets, clients=self._clients)
         if not self._links:
             return (idle("there is no link to clog"),)
-        clog = able(world.cluster, Cloggable)
+        clog = as_capability(world.cluster, Cloggable)
         for place, nodes in enumerate(self._clog_order(targets)):
             if place:
                 await asyncio.sleep(self._pause_s)
@@ -231,7 +231,7 @@ class Clog(Fault):
         return (await probes.blocked(world, "clogged", self._links),)
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        now = await able(world.cluster, Cloggable).held()
+        now = await as_capability(world.cluster, Cloggable).held()
         kept = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
         if not self._links:
             return ()
@@ -247,7 +247,7 @@ class Clog(Fault):
         for place, nodes in enumerate(self._release_order(targets)):
             if place:
                 await asyncio.sleep(self._pause_s)
-            await able(world.cluster, Cloggable).unclog(self._key(nodes))
+            await as_capability(world.cluster, Cloggable).unclog(self._key(nodes))
         return (await probes.reopened(world, self._links),)
 
     def _clog_order(self, targets: tuple[str, ...]) -> list[tuple[str, ...]]:
@@ -281,7 +281,7 @@ class Reset(Fault):
         self._clients = _LinkOptions.read(options).clients
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        cluster = able(world.cluster, ResetsConnections)
+        cluster = as_capability(world.cluster, ResetsConnections)
         counts, ran, left = [], 0, 0
         for one, other in sorted(probes.pairs(links_of(world, targets, clients=self._clients))):
             before = set(await cluster.connections(one, other))

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import base
-from faults.base import NodeFault, able
+from faults.base import NodeFault, as_capability
 from harness.api import (
     CLIENTS,
     Capability,
@@ -16,7 +16,7 @@ from harness.api import (
     Effect,
     Evidence,
     FaultyDisk,
-    OwnTime,
+    HasSimulatedTime,
     PowerControl,
     SettingError,
     World,
@@ -24,7 +24,7 @@ from harness.api import (
     idle,
     together,
 )
-from harness.api.planning import Column, FuzzSpec, aimed_at
+from harness.api.planning import Column, FuzzSpec, variants_for
 
 
 class _PowerOptions(base.CrashOptions, frozen=True):
@@ -38,7 +38,7 @@ class PowerCut(NodeFault):
 
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
+    in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
@@ -53,7 +53,7 @@ class PowerCut(NodeFault):
     async def suits(self, world: World, name: str) -> bool:
         """Return whether the machine has power. A power cut at a crash point also needs a running process."""
         runs = self._point is None or bool(await world.machine(name).alive())
-        return runs and await able(world.machine(name), PowerControl).powered()
+        return runs and await as_capability(world.machine(name), PowerControl).powered()
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         for name in targets:
@@ -71,7 +71,7 @@ class PowerCut(NodeFault):
         if not await self.suits(world, name) or unsupported:
             return
         self._cached.add(name)
-        await able(machine, FaultyDisk).break_disk(self.key, DiskFault.VOLATILE)
+        await as_capability(machine, FaultyDisk).break_disk(self.key, DiskFault.VOLATILE)
         if isinstance(machine, WriteCache):
             await asyncio.sleep(machine.caching_s)
 
@@ -81,7 +81,7 @@ class PowerCut(NodeFault):
         return Evidence(what=what, shown=True, remark="with a volatile disk cache" * (name in self._cached))
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
-        target = able(world.machine(name), PowerControl)
+        target = as_capability(world.machine(name), PowerControl)
         if not await target.powered():
             self._cached.discard(name)
             self._downtime.confirm(name)
@@ -97,11 +97,11 @@ class PowerCut(NodeFault):
         self._downtime.confirm(name)
         answers = await world.cluster.reach(CLIENTS, name)
         network = f"{name}, where {ran} processes ran, {'answers' if answers else 'does not answer'}"
-        disk = () if isinstance(world.cluster, OwnTime) else (self._assumed_disk(name),)
+        disk = () if isinstance(world.cluster, HasSimulatedTime) else (self._assumed_disk(name),)
         return await self._is_off(world, name), Evidence(what=network, shown=not answers), *disk
 
     async def _is_off(self, world: World, name: str) -> Evidence:
-        powered = await able(world.machine(name), PowerControl).powered()
+        powered = await as_capability(world.machine(name), PowerControl).powered()
         alive = await world.machine(name).alive()
         what = f"{name} has {'power' if powered else 'no power'} and {len(alive)} processes"
         return Evidence(what=what, shown=not powered and not alive)
@@ -113,7 +113,7 @@ class PowerCut(NodeFault):
             await self._inject_on(world, name)
         self._cached.discard(name)
         if name in self._touched:
-            target = able(world.machine(name), PowerControl)
+            target = as_capability(world.machine(name), PowerControl)
             await target.restore_power()
             powered = await target.powered()
             evidence_items.append(

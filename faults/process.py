@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import base
-from faults.base import NodeFault, able, listing
+from faults.base import NodeFault, as_capability, listing
 from harness.api import (
     Capability,
     CrashPoints,
@@ -27,7 +27,7 @@ from harness.api import (
     idle,
     together,
 )
-from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, aimed_at
+from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, variants_for
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
@@ -68,9 +68,9 @@ class Kill(_ProcessFault, NodeFault):
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
-    untold = (*Fault.untold, "keep_coordinator")
+    internal_options = (*Fault.internal_options, "keep_coordinator")
     in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "holder", "all"))
+    in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _KillOptions.read(options)
@@ -104,12 +104,12 @@ class Kill(_ProcessFault, NodeFault):
         return await self._downtime.end(world, name)
 
     async def _find_named(self, world: World, name: str, *, kill: bool = False) -> list[int]:
-        machine = able(world.machine(name), NamedProcesses)
+        machine = as_capability(world.machine(name), NamedProcesses)
         return sorted(await machine.find_processes(self._process, kill=kill))
 
     async def _kill(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
-        target = able(world.machine(name), Killable)
+        target = as_capability(world.machine(name), Killable)
         if self._keep_coordinator:
             victims = await database_pids(world.system, world.machine(name), kill=True)
         elif self._point is None:
@@ -141,7 +141,7 @@ class Stop(_ProcessFault, NodeFault):
     needs: tuple[Capability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED, Effect.SHUT_DOWN)
     in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
-    in_matrix = Column(variants=aimed_at("primary", "replica", "all"))
+    in_matrix = Column(variants=variants_for("primary", "replica", "all"))
     _keep_coordinator = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -229,7 +229,7 @@ class Pause(_ProcessFault, NodeFault):
             await world.resume(name, self)  # otherwise this idle pause would prolong a later pause
             return idle(f"nothing ran on {name}", name)
         self._stopped[name] = frozenset(pids)
-        if await able(world.machine(name), Pausable).stopped():
+        if await as_capability(world.machine(name), Pausable).stopped():
             return Evidence(what=f"{name}: {listing(pids)} stopped", shown=True)
         return Evidence(what=f"{name}: not all of {listing(pids)} stopped", shown=False)
 
@@ -242,7 +242,7 @@ class Pause(_ProcessFault, NodeFault):
             return Evidence(what=f"{name} went down before it could resume", shown=True)
         if started := sorted(pids - self._stopped[name]):
             return Evidence(what=f"{name}: {listing(started)} started meanwhile", shown=False)
-        if await able(world.machine(name), Pausable).stopped():
+        if await as_capability(world.machine(name), Pausable).stopped():
             return Evidence(what=f"{name} still stopped", shown=True)
         return Evidence(what=f"{name} resumed before the heal", shown=False)
 
@@ -298,7 +298,7 @@ class _PauseCycle:
         self._world = world
         self._name = name
         self._by = by
-        self._target = able(world.machine(name), Pausable)
+        self._target = as_capability(world.machine(name), Pausable)
         self._share = share
         self._period_s = period_s
         self._rounds = self._ran = self._seen_paused = self._resumes = self._seen_running = 0
@@ -352,7 +352,7 @@ async def _resume(world: World, name: str, *, by: object) -> Evidence:
         return Evidence(what=f"{name} released; another fault still keeps it stopped", shown=True)
     loop = asyncio.get_running_loop()
     end = loop.time() + _RESUME_WAIT_S
-    while await able(world.machine(name), Pausable).stopped():
+    while await as_capability(world.machine(name), Pausable).stopped():
         if loop.time() > end:
             return Evidence(what=f"{name} still stopped", shown=False)
         await asyncio.sleep(_RESUME_POLL_S)

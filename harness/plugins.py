@@ -90,7 +90,7 @@ def third_party(group: str) -> tuple[str, ...]:
 
 
 @contextlib.contextmanager
-def blame(what: str) -> Iterator[None]:
+def translate_errors(what: str) -> Iterator[None]:
     """Turn an unexpected exception of a plugin into a PluginError."""
     try:
         yield
@@ -117,7 +117,7 @@ def make(base: type[P], name: str, *arguments: object) -> P:
     PluginError for any other exception.
     """
     maker, kind = load(base, name), f"{GROUPS[base.entry_point_group]} {name}"
-    with blame(f"{kind} cannot be created"):
+    with translate_errors(f"{kind} cannot be created"):
         made = maker(*arguments)
         if mistake := _mistake_in_attributes(made):
             raise UsageError(f"{kind} {mistake}")
@@ -155,7 +155,7 @@ def import_builtin(name: str) -> Any:
 
 def load_installed(base: type[P], name: str) -> type[P]:
     """Return an installed plugin, or `base` if it does not load. Paths are ignored, so `name` may be untrusted."""
-    with contextlib.suppress(AckedError), blame(name):
+    with contextlib.suppress(AckedError), translate_errors(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
     return base
 

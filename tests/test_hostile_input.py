@@ -114,7 +114,7 @@ def test_a_tampered_run_directory_is_checked_or_refused_in_one_line(
         (directory / name).write_bytes(text)
         with in_one_line():
             Recording(directory).refuse_code()
-            result = run_analysis.analyse(Recording(directory))
+            result = run_analysis.analyze(Recording(directory))
             failed = [check.findings for check in result.checks if "the checker failed" in check.summary]
             assert not failed
 

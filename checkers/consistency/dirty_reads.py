@@ -24,7 +24,7 @@ from checkers.durability.classification import LossStatus
 from checkers.durability.classifier import LossClassifier, LostElement
 from checkers.durability.explanation import VERDICTS
 from checkers.durability.lost_writes import LossTotals
-from checkers.evidence.anomalous_reads import Sighting, Sightings
+from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
@@ -71,7 +71,7 @@ class DirtyReads(Checker):
             )
         if not facts.ledger.final:
             return replace(inconclusive_result(self.name, NO_FINAL_STATE), statistics=_statistics(()))
-        if not run.derived(Sightings).any_shown:
+        if not run.derived(AnomalousReads).any_shown:
             return replace(
                 not_applicable(self.name, "no read of a client showed a value"), statistics=_statistics(())
             )
@@ -81,7 +81,7 @@ class DirtyReads(Checker):
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
         if not losses:
-            if early := len(run.derived(Sightings).absent) - len(run.derived(_checked_reads)):
+            if early := len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads)):
                 who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
                 summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
                 return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
@@ -111,12 +111,12 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
             classification = replace(classifier.classify_trace(trace), how=_UNACKNOWLEDGED)
             if (guarantee := facts.run.guarantee) is Guarantee.READS_LAST:
                 reason = f"the scenario guarantees that {guarantee}"
-                classification = classification.overruled(LossStatus.FORBIDDEN, reason)
+                classification = classification.with_status(LossStatus.FORBIDDEN, reason)
             yield LostElement(write=write, classification=classification)
     yield from classifier.classify(acknowledged)
 
 
-def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool:
+def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> bool:
     """Return whether a read was allowed to show a write with fewer copies than the mode guarantees.
 
     A promoted node may show everything that it has inherited, and so may a degraded primary. Without node events,
@@ -132,13 +132,13 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: Sighting) -> bool
         return False
     if run.reports:
         return facts.reports.degraded_by(seen.return_ns)
-    sampled = not run.statuses or terms.serves(seen.node or run.contract.nodes[0], seen.return_ns)
+    sampled = not run.statuses or terms.is_sampled_primary(seen.node or run.contract.nodes[0], seen.return_ns)
     return not sampled or terms.degraded_ns <= seen.return_ns + 2 * SAMPLE_NS
 
 
-def _checked_reads(run: RecordedRun) -> dict[Element, Sighting]:
+def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
     """Return the lost elements that a read was not allowed to show early, each with the first such read."""
-    facts, anomalies = RunFacts(run), run.derived(Sightings)
+    facts, anomalies = RunFacts(run), run.derived(AnomalousReads)
     on_replicas = run.contract.reads.replicas_show_pending_writes
     in_peek = run.contract.reads.peek_shows_pending_writes
     if not (on_replicas or in_peek) or run.guarantee is Guarantee.READS_LAST or not anomalies.absent:
@@ -160,7 +160,7 @@ def _checked_reads(run: RecordedRun) -> dict[Element, Sighting]:
             read, samples[read.node or run.contract.nodes[0]], run.derived(Terms)
         ):
             for element in filter(waiting.__contains__, run.workload.sees(read)):
-                found.setdefault(element, Sighting.of(read))
+                found.setdefault(element, ReadSummary.of(read))
     return found
 
 
@@ -177,7 +177,7 @@ def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) 
     return {sample.role for sample in around} == {Role.PRIMARY}
 
 
-def _first_read(facts: RunFacts, lost: LostElement) -> Sighting:
+def _first_read(facts: RunFacts, lost: LostElement) -> ReadSummary:
     return facts.run.derived(_checked_reads)[lost.write.key, lost.write.value]
 
 
@@ -208,7 +208,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     elements = {(each.key, each.value) for each in writes}
     kinds = Counter(
         read.f
-        for read in facts.run.history.with_ids(facts.run.derived(Sightings).saw_absent)
+        for read in facts.run.history.with_ids(facts.run.derived(AnomalousReads).saw_absent)
         if read.call_ns < facts.run.stopped_ns and not elements.isdisjoint(facts.run.workload.sees(read))
     )
     reads, unanswered = kinds.total(), found.how == _UNACKNOWLEDGED

@@ -25,8 +25,8 @@ from msgspec.structs import replace
 from checkers.evidence.keys import (
     KeyAccess,
     KeyAction,
-    connected,
     keys,
+    link_to_causes,
     unanswered_transactions,
     why_not_ordered,
 )
@@ -421,7 +421,7 @@ class Linearizable(Checker):
             statistics={"keys": checked, "not_applicable": unchecked, "failed": len(violations)},
             anomalies=("not-linearizable",) if violations else (),
         )
-        return connected(run, result)
+        return link_to_causes(run, result)
 
 
 def _start_budget(run: RecordedRun) -> Budget:

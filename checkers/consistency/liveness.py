@@ -53,8 +53,8 @@ from harness.api import (
     violation,
 )
 from harness.api.checker import in_order
-from harness.api.injection import UNSOUND_DISK
-from harness.api.runbook import RUINS, struck
+from harness.api.injection import UNRELIABLE_DISK
+from harness.api.runbook import DESTROYS_DATA, affected_nodes
 
 REPORT_WITHIN_S = 10.0
 """Nodes get at least this long to report what they wait for."""
@@ -93,7 +93,9 @@ class Liveness(Checker):
             if rescue is None:
                 return result_of(self.name, f"not expected to recover: {why}")
             promoted = f"{why}; so an operator promoted {names(rescue.targets)}"
-            if unheard := set(run.contract.nodes).difference(rescue.compared, struck(run.injections, RUINS)):
+            if unheard := set(run.contract.nodes).difference(
+                rescue.compared, affected_nodes(run.injections, DESTROYS_DATA)
+            ):
                 silent = f"{names(unheard)} did not answer, and may have had newer data"
                 return inconclusive_result(self.name, f"{promoted}, but {silent}")
             if came_back:
@@ -106,7 +108,7 @@ class Liveness(Checker):
             )
         if run.recovered is None:
             return inconclusive_result(self.name, "the run ended before recovery was tested")
-        if run.recovered and (refusing := struck(run.injections, UNSOUND_DISK)):
+        if run.recovered and (refusing := affected_nodes(run.injections, UNRELIABLE_DISK)):
             return result_of(
                 self.name,
                 f"writes were acknowledged after the last heal; {names(refusing)} may refuse its disk",
@@ -132,7 +134,9 @@ class Liveness(Checker):
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
         faults = [injection for injection in run.injections if not injection.compared]
-        lines = tuple(f"{injection.fault} of {names(injection.aimed_at)}: healed" for injection in faults)
+        lines = tuple(
+            f"{injection.fault} of {names(injection.intended_targets)}: healed" for injection in faults
+        )
         diagnosis = _diagnosis(run, clause, title, [each for each in faults if not each.idle])
         return result_of(self.name, title, [violation(title, *lines, diagnosis=diagnosis)])
 
@@ -223,7 +227,7 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     unhealed = [injection.fault for injection in run.injections if not injection.heal_proven]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
-    refusing = set(struck(run.injections, UNSOUND_DISK))
+    refusing = set(affected_nodes(run.injections, UNRELIABLE_DISK))
     able = set(contract.nodes) - refusing
     if refusing and (
         len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
@@ -234,9 +238,13 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
 
 def _spontaneous_exit(run: RecordedRun) -> UnexpectedExit | None:
     """Return the first process that certainly exited by itself on a node without a disk fault, or None."""
-    faulty_disks = struck(run.injections, (*RUINS, Effect.DISK_FAILED))
+    faulty_disks = affected_nodes(run.injections, (*DESTROYS_DATA, Effect.DISK_FAILED))
     for unexpected_exit in run.unexpected_exits:
-        if not run.strangers and unexpected_exit.status > 0 and unexpected_exit.node not in faulty_disks:
+        if (
+            not run.external_kills_possible
+            and unexpected_exit.status > 0
+            and unexpected_exit.node not in faulty_disks
+        ):
             return unexpected_exit
     return None
 
@@ -255,7 +263,7 @@ def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> 
     No event is required if the cluster had a primary, had no disk left, uses manual failover, or had too little
     time.
     """
-    left = set(run.contract.nodes) - set(struck(run.injections, RUINS))
+    left = set(run.contract.nodes) - set(affected_nodes(run.injections, DESTROYS_DATA))
     by_itself = run.rescue is None and run.recovered is not False
     if by_itself or run.contract.failover.kind is Failover.MANUAL or not run.reports or not left:
         return False

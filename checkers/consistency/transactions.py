@@ -30,7 +30,7 @@ from checkers.evidence.branches import LostBranches, lost_branches
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import (
     STRICTEST,
-    connected,
+    link_to_causes,
     parts,
     unanswered_transactions,
     unknown_operations,
@@ -199,7 +199,7 @@ class RunTransactions(Checker):
             "left_out": len(lost.ids),
         }
         summary = "; ".join((summary, *unchecked))
-        return connected(
+        return link_to_causes(
             run, result_of(self.name, summary, findings, statistics=statistics, anomalies=(*counts,))
         )
 

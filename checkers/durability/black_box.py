@@ -38,10 +38,10 @@ from checkers.durability.classification import (
     permitted,
     unproved,
 )
-from checkers.evidence.anomalous_reads import Sightings
-from checkers.evidence.copy_holders import Nodes, Reach, holder_sets
+from checkers.evidence.anomalous_reads import AnomalousReads
+from checkers.evidence.copy_holders import Nodes, Reachability, holder_sets
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_injections, crashed, perhaps_alone
+from checkers.evidence.fault_effects import FOREVER, active_injections, crashed_nodes, sole_member_intervals
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import SAMPLE_NS, Promotion, Term, Terms
 from checkers.evidence.text import names
@@ -65,7 +65,7 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
         return cls(write=write, existed_ns=write.end_ns, degraded=write.degraded and contract.copies.degrades)
 
 
-class UnreportedLoss:
+class BlackBoxLoss:
     """The black-box evidence about one lost write.
 
     `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. Pass
@@ -74,7 +74,7 @@ class UnreportedLoss:
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
         self.facts, self.run, self.contract = facts, facts.run, facts.contract
-        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reach)
+        self.terms, self.reach = facts.run.derived(Terms), facts.run.derived(Reachability)
         self.node, self.call_ns, self.existed_ns = trace.write.node, trace.write.call_ns, trace.existed_ns
         self.degraded = trace.degraded
         self._write = trace.write
@@ -90,13 +90,13 @@ class UnreportedLoss:
     @cached_property
     def shrunk(self) -> bool:
         """Whether all other members may have left the cluster before the acknowledgement."""
-        alone = self.run.derived(perhaps_alone)
+        alone = self.run.derived(sole_member_intervals)
         return any(from_ns <= self.existed_ns and self.call_ns <= until_ns for from_ns, until_ns in alone)
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
         """The smallest sets of nodes whose copies would have satisfied the guarantee, each with its primary."""
-        silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.disturbed_ns
+        silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
         alone = self.degraded or silent or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
 
@@ -123,9 +123,9 @@ class UnreportedLoss:
     def seen_on(self, node: str, at_ns: int) -> bool:
         """Return whether a read proves that a node held the write when it became the primary, by `at_ns`."""
         shown_ns = self._shown_ns(node)
-        return shown_ns is not None and node not in crashed(self.run, shown_ns, at_ns)
+        return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
-    def at_final_cut(self) -> "UnreportedLoss | None":
+    def at_final_cut(self) -> "BlackBoxLoss | None":
         """Return the loss as if the write dated from the last read that showed it before the final power cut.
 
         Return None if the last primary did not show the write, or if its disk was damaged, because damage may
@@ -139,7 +139,7 @@ class UnreportedLoss:
             return None
         write = replace(self._write, node=node, call_ns=shown_ns)
         trace = WriteTrace(write=write, existed_ns=shown_ns, degraded=self.degraded)
-        return UnreportedLoss(self.facts, trace)
+        return BlackBoxLoss(self.facts, trace)
 
     def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
         """Return when a node, as the primary, first showed that it lacked the write, or None if it never did.
@@ -147,7 +147,7 @@ class UnreportedLoss:
         Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
         since_ns = max(promoted_ns, self.existed_ns, (self._shown_ns(node) or 0) + 1)
-        reads = self.run.derived(Sightings).reads.get((node, self._write.key), ())
+        reads = self.run.derived(AnomalousReads).reads.get((node, self._write.key), ())
         last_ns = (
             self.successor_ns
             if node == self.successor
@@ -156,7 +156,7 @@ class UnreportedLoss:
             else None
         )
         for read in islice(reads, bisect_left(reads, since_ns, key=attrgetter("return_ns")), None):
-            if read.call_ns >= since_ns and self.terms.serves(node, read.call_ns):
+            if read.call_ns >= since_ns and self.terms.is_sampled_primary(node, read.call_ns):
                 return min(read.return_ns, last_ns or FOREVER)
         return last_ns
 
@@ -166,7 +166,7 @@ class UnreportedLoss:
         successor = self.successor
         if successor is None or (successor != self.node and (self.node or self._shown_ns(successor) is None)):
             return True
-        return self.terms.renewed(successor, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
+        return self.terms.term_changed(successor, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
 
     @cached_property
     def promotions(self) -> list[Promotion]:
@@ -185,7 +185,11 @@ class UnreportedLoss:
         return {primary for primary, _ in self.holder_sets}
 
     def _shown_ns(self, node: str) -> int | None:
-        return self.run.derived(Sightings).last_shown.get((self._write.key, self._write.value), {}).get(node)
+        return (
+            self.run.derived(AnomalousReads)
+            .last_shown.get((self._write.key, self._write.value), {})
+            .get(node)
+        )
 
     def _unheard_of(self, earlier: Promotion) -> bool:
         """Return whether the write may have gone to a primary that had not heard of an earlier promotion."""
@@ -226,7 +230,7 @@ PROMOTIONS = 8
 """The maximum number of promotions examined for one write. It limits the cost if a long run loses every write."""
 
 
-def classify_by_holders(loss: UnreportedLoss) -> Classification:
+def classify_by_holders(loss: BlackBoxLoss) -> Classification:
     """Classify a lost write in a mode that guarantees copies on several nodes."""
     guarantee = f"the contract guarantees copies {loss.contract.guarantee}"
     if not loss.holder_sets:
@@ -249,7 +253,7 @@ def classify_by_holders(loss: UnreportedLoss) -> Classification:
     return forbidden(ViolationKind.COPY_REMAINED, f"{guarantee}; {destruction}")
 
 
-def _permitted_causes(loss: UnreportedLoss) -> Iterator[Classification]:
+def _permitted_causes(loss: BlackBoxLoss) -> Iterator[Classification]:
     """Yield the possible permitted causes of the loss. Each is unproved unless there is evidence for it."""
     intact = loss.intact_holders()
     if not all(intact):
@@ -271,7 +275,7 @@ def _permitted_causes(loss: UnreportedLoss) -> Iterator[Classification]:
         yield permitted(Permit.GAVE_UP_ON_PRIMARY, reason) if shown else unproved(reason)
 
 
-def _classify_destruction(loss: UnreportedLoss) -> Classification:
+def _classify_destruction(loss: BlackBoxLoss) -> Classification:
     """Classify a write of which faults have destroyed every copy in some holder set."""
     gone = loss.destroyed(loss.node)
     if loss.degraded and loss.node in gone:
@@ -292,22 +296,23 @@ def _classify_destruction(loss: UnreportedLoss) -> Classification:
     return permitted(permit, f"{_describe_destruction(gone)}, and no other node held the write")
 
 
-def _possible_holders(loss: UnreportedLoss) -> Nodes:
+def _possible_holders(loss: BlackBoxLoss) -> Nodes:
     """Return the nodes that may have held the write at its horizon."""
     never = frozenset(
         node
         for node in loss.contract.nodes
-        if (at_ns := loss.lacked_ns(node)) and node not in crashed(loss.run, loss.call_ns, at_ns)
+        if (at_ns := loss.lacked_ns(node)) and node not in crashed_nodes(loss.run, loss.call_ns, at_ns)
     )
     return loss.reach.left(loss.node, loss.call_ns, loss.horizon_ns, without=never)
 
 
-def _classify_promotion(loss: UnreportedLoss, promotion: Promotion) -> Classification | None:
+def _classify_promotion(loss: BlackBoxLoss, promotion: Promotion) -> Classification | None:
     """Classify the loss as caused by a promotion. Return None if the operator must have found a copy."""
     asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
     if all(asked & holders for holders in intact):
         forgotten = (
-            promotion.node in crashed(loss.run, promotion.until_ns, loss.call_ns) and promotion.epoch is None
+            promotion.node in crashed_nodes(loss.run, promotion.until_ns, loss.call_ns)
+            and promotion.epoch is None
         )
         if forgotten and promotion.until_ns < loss.call_ns and len(intact[0]) < len(loss.contract.nodes):
             return unproved(f"{promotion}; that node crashed, and another one may have continued its history")
@@ -318,7 +323,7 @@ def _classify_promotion(loss: UnreportedLoss, promotion: Promotion) -> Classific
     lacked_ns = loss.lacked_ns(promotion.node, promotion.until_ns)
     if lacked_ns is None or not promotion.shown:
         return unproved(f"{promotion}; nothing shows whether that node held the write")
-    if suspects := asked & crashed(loss.run, loss.call_ns, lacked_ns) & frozenset().union(*intact):
+    if suspects := asked & crashed_nodes(loss.run, loss.call_ns, lacked_ns) & frozenset().union(*intact):
         return unproved(f"{promotion}; {names(suspects)} had crashed, and may have lost a confirmed copy")
     return permitted(Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{promotion}, which did not hold the write")
 
@@ -327,7 +332,7 @@ def _describe_destruction(gone: Nodes) -> str:
     return f"faults destroyed or damaged the data of {names(gone)}"
 
 
-def classify_by_roles(loss: UnreportedLoss) -> Classification:
+def classify_by_roles(loss: BlackBoxLoss) -> Classification:
     """Classify a lost write in a mode that guarantees only the primary's own disk."""
     sampled = loss.terms.at(None, loss.existed_ns)
     primary = loss.node or (sampled.node if sampled else None)
@@ -367,7 +372,7 @@ def classify_by_roles(loss: UnreportedLoss) -> Classification:
     return forbidden(ViolationKind.NO_FAILOVER, reason)
 
 
-def _intact_replicas(loss: UnreportedLoss, primary: str | None) -> list[str]:
+def _intact_replicas(loss: BlackBoxLoss, primary: str | None) -> list[str]:
     """Return the replicas known to have the write, if only the primary lost its disk and it stayed primary."""
     damaged = any(each.damage for each in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
@@ -375,7 +380,7 @@ def _intact_replicas(loss: UnreportedLoss, primary: str | None) -> list[str]:
     return [node for node in loss.contract.nodes if node != primary and loss.seen_on(node, loss.horizon_ns)]
 
 
-def _rival_term(loss: UnreportedLoss) -> Term | None:
+def _rival_term(loss: BlackBoxLoss) -> Term | None:
     """Return the successor's term if it began before the call, in a system that fences its former primary."""
     if not loss.contract.fenced or loss.node is None or loss.successor in (None, loss.node):
         return None
@@ -383,12 +388,12 @@ def _rival_term(loss: UnreportedLoss) -> Term | None:
         loss.terms.at(loss.node, loss.call_ns),
         loss.terms.at(loss.successor, loss.call_ns - SAMPLE_NS),
     )
-    if own is None or later is None or loss.terms.renewed(later.node, later.first_ns, loss.successor_ns):
+    if own is None or later is None or loss.terms.term_changed(later.node, later.first_ns, loss.successor_ns):
         return None
     return later if later.epoch > own.epoch else None
 
 
-def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
+def _takeover(loss: BlackBoxLoss, primary: str | None) -> str | None:
     """Describe the evidence that a node took over that may have lacked the write, or return None."""
     run = loss.run
     for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
@@ -418,7 +423,7 @@ def _takeover(loss: UnreportedLoss, primary: str | None) -> str | None:
     )
 
 
-def _must_have_had_write(loss: UnreportedLoss, node: str, at_ns: int) -> bool:
+def _must_have_had_write(loss: BlackBoxLoss, node: str, at_ns: int) -> bool:
     """Return whether a new primary must have had the write: a read showed it, or its log was the most advanced."""
     return loss.seen_on(node, at_ns) or any(
         each.node == node and loss.node in each.compared and each.from_ns <= at_ns + SAMPLE_NS
@@ -426,7 +431,7 @@ def _must_have_had_write(loss: UnreportedLoss, node: str, at_ns: int) -> bool:
     )
 
 
-def _unseen_takeover(loss: UnreportedLoss) -> str | None:
+def _unseen_takeover(loss: BlackBoxLoss) -> str | None:
     """Return why a failover may have happened although nothing shows one."""
     run, terms = loss.run, loss.terms
     if run.reports:

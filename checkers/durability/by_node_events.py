@@ -32,7 +32,7 @@ from checkers.durability.classification import (
 from checkers.evidence.copy_holders import Copies
 from checkers.evidence.copy_lifetimes import Copy, CopyLoss
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, suspects
+from checkers.evidence.fault_effects import FOREVER, suspect_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.node_events import NEVER
 from checkers.evidence.text import names, seconds
@@ -46,15 +46,15 @@ _ABOUT_COPIES = (
 )
 
 
-class ReportClassifier:
+class NodeEventClassifier:
     """Classifies the lost writes of one run whose log entries are known."""
 
     def __init__(self, facts: RunFacts, copies: Copies) -> None:
         self._facts = facts
         self._short = copies.short
         ledger = facts.ledger
-        self._survived = ledger.offset_ranges(copies.judged & facts.survived)
-        self._full = ledger.offset_ranges(copies.judged & ~ledger.degraded)
+        self._survived = ledger.offset_ranges(copies.traced & facts.survived)
+        self._full = ledger.offset_ranges(copies.traced & ~ledger.degraded)
 
     def classify(self, write: LedgerRow, copies: Sequence[Copy]) -> Classification:
         """Classify the loss of an acknowledged write."""
@@ -75,7 +75,7 @@ class ReportClassifier:
         facts, primary = self._facts, self._facts.primary_of(write)
         known = {copy.node for copy in copies}
         known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
-        return None if primary in known or facts.lied_to(since_ns=write.call_ns) else primary
+        return None if primary in known or facts.nodes_with_faked_flushes(since_ns=write.call_ns) else primary
 
     def _classify_loss(
         self, write: LedgerRow, copies: tuple[Copy, ...], epoch: int, offset: int
@@ -112,9 +112,9 @@ class ReportClassifier:
         counted = self._on_guaranteed_medium(copies)
         if counted and not self._short[write.row] and all(copy.loss in DISK_GONE for copy in counted):
             return disks_lost(self._facts.contract, counted)
-        lied_to = self._facts.lied_to(since_ns=write.call_ns)
-        if not counted and lied_to and not self._short[write.row]:
-            return disks_lied(self._facts.contract, lied_to)
+        nodes_with_faked_flushes = self._facts.nodes_with_faked_flushes(since_ns=write.call_ns)
+        if not counted and nodes_with_faked_flushes and not self._short[write.row]:
+            return disks_lied(self._facts.contract, nodes_with_faked_flushes)
         return objection
 
     def _classify_dropped(
@@ -143,7 +143,7 @@ class ReportClassifier:
             guaranteed_ns=self._guaranteed_ns(write),
             short=bool(self._short[write.row]),
             precedent=precedent,
-            lied_to=self._facts.lied_to(
+            nodes_with_faked_flushes=self._facts.nodes_with_faked_flushes(
                 since_ns=write.call_ns, until_ns=election.at_ns + self._facts.tolerance_ns
             ),
             compared=self._compared(write, election),
@@ -156,7 +156,9 @@ class ReportClassifier:
         """Return the nodes whose logs an operator compared for this election, after the write."""
         promotion = self._facts.promotion_of(election)
         return (
-            self._facts.asked(promotion) if promotion and write.end_ns <= promotion.from_ns else frozenset()
+            self._facts.compared_nodes(promotion)
+            if promotion and write.end_ns <= promotion.from_ns
+            else frozenset()
         )
 
     def _on_guaranteed_medium(self, copies: tuple[Copy, ...]) -> tuple[Copy, ...]:
@@ -207,7 +209,7 @@ class ReportClassifier:
         destroyed = [injection for injection in self._facts.run.injections if injection.id in lost]
         destroyed.sort(key=lambda injection: injection.from_ns, reverse=True)
         primary = self._facts.primary_of(write)
-        deposed = suspects(
+        deposed = suspect_injections(
             self._facts.run.injections, node=primary, since_ns=write.call_ns, until_ns=until_ns
         )
         ordered = (*destroyed, *deposed) if classification.permit in _ABOUT_COPIES else (*deposed, *destroyed)
@@ -238,7 +240,7 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     """Whether the write was acknowledged with too few copies."""
     precedent: Classification | None
     """The classification at an earlier election, if that election made nodes truncate the write."""
-    lied_to: frozenset[str]
+    nodes_with_faked_flushes: frozenset[str]
     """The nodes whose disks faked the flush and then lost power."""
     compared: frozenset[str]
     """The nodes whose logs an operator compared in order to promote the most advanced node."""
@@ -320,7 +322,7 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
             f"a fault destroyed or damaged the disk of {dropped.primary}, and {_describe_voters(dropped)}"
         )
         return permitted(Permit.PRIMARY_DISK_LOST, reason)
-    if dropped.primary in dropped.lied_to:
+    if dropped.primary in dropped.nodes_with_faked_flushes:
         return disks_lied(dropped.contract, {dropped.primary})
     if election.node == dropped.primary:
         return unproved(f"{election.node} was re-elected without the write, and never reported a copy")
@@ -342,7 +344,7 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
     find a write that a voter's disk only pretended to flush.
     """
     expected, gone = dropped.guaranteed(dropped.expected), dropped.guaranteed(dropped.gone)
-    if misled := dropped.lied_to & dropped.heard:
+    if misled := dropped.nodes_with_faked_flushes & dropped.heard:
         return disks_lied(dropped.contract, misled)
     missed = {copy.node for copy in expected}
     if missed == {dropped.election.gave_up_on} and Permit.GAVE_UP_ON_PRIMARY in dropped.contract.permits:
@@ -361,8 +363,8 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         )
     if dropped.precedent is not None:
         return dropped.precedent
-    if not gone and dropped.lied_to:
-        return disks_lied(dropped.contract, dropped.lied_to)
+    if not gone and dropped.nodes_with_faked_flushes:
+        return disks_lied(dropped.contract, dropped.nodes_with_faked_flushes)
     if not gone:
         return unproved("no node reported a copy of the write")
     if all(copy.loss in DISK_GONE for copy in gone):

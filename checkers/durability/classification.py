@@ -52,7 +52,7 @@ class Classification(Struct, frozen=True, kw_only=True):
     injections: tuple[int, ...] = ()
     """The ids of the injections that explain the loss, with the main cause first."""
 
-    def overruled(self, status: LossStatus, reason: str) -> "Classification":
+    def with_status(self, status: LossStatus, reason: str) -> "Classification":
         """Return a copy with the same evidence, a new status and reason, and no `permit`."""
         return replace(self, status=status, permit=None, reason=reason)
 

@@ -16,8 +16,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.durability import black_box
-from checkers.durability.black_box import UnreportedLoss, WriteTrace
-from checkers.durability.by_node_events import ReportClassifier
+from checkers.durability.black_box import BlackBoxLoss, WriteTrace
+from checkers.durability.by_node_events import NodeEventClassifier
 from checkers.durability.classification import (
     Classification,
     LossStatus,
@@ -27,9 +27,9 @@ from checkers.durability.classification import (
     unproved,
 )
 from checkers.evidence.copy_holders import Copies, count_copies
-from checkers.evidence.copy_lifetimes import fates
+from checkers.evidence.copy_lifetimes import copy_lifetimes
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, active_injections, suspects
+from checkers.evidence.fault_effects import FOREVER, active_injections, suspect_injections
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.primaries import Terms
 from checkers.evidence.text import at, names
@@ -56,26 +56,30 @@ class LossClassifier:
         self._facts = facts
         self._why_inconclusive = checker.why(facts.run)
         self._at_worst = (
-            LossClassifier(RunFacts(checker.at_worst(facts.run))) if self._why_inconclusive else None
+            LossClassifier(RunFacts(checker.assume_all_effects(facts.run)))
+            if self._why_inconclusive
+            else None
         )
         self.copies: Copies = count_copies(facts)
-        self._by_reports = ReportClassifier(facts, self.copies)
+        self._by_reports = NodeEventClassifier(facts, self.copies)
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
         """Classify rows of the ledger. Rows with a log entry come first, by epoch and offset."""
         if guarantee := self._facts.run.guarantee:
             for lost in self._classify(rows):
                 reason = f"the scenario guarantees that {guarantee}; {lost.classification.reason}"
-                yield LostElement(lost.write, lost.classification.overruled(LossStatus.FORBIDDEN, reason))
+                yield LostElement(lost.write, lost.classification.with_status(LossStatus.FORBIDDEN, reason))
             return
         if self._at_worst is None:
             yield from self._classify(rows)
             return
         rows = tuple(rows)
-        for lost, at_worst in zip(self._classify(rows), self._at_worst.classify(rows), strict=True):
+        for lost, assume_all_effects in zip(self._classify(rows), self._at_worst.classify(rows), strict=True):
             yield replace(
                 lost,
-                classification=self._allow_for_unknown_effects(lost.classification, at_worst.classification),
+                classification=self._allow_for_unknown_effects(
+                    lost.classification, assume_all_effects.classification
+                ),
             )
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
@@ -87,14 +91,16 @@ class LossClassifier:
             else found
         )
 
-    def _allow_for_unknown_effects(self, found: Classification, at_worst: Classification) -> Classification:
+    def _allow_for_unknown_effects(
+        self, found: Classification, assume_all_effects: Classification
+    ) -> Classification:
         """Change forbidden to unproved if a fault with undeclared effects may have permitted the loss."""
         if (
             self._why_inconclusive
             and found.status is LossStatus.FORBIDDEN
-            and at_worst.status is not found.status
+            and assume_all_effects.status is not found.status
         ):
-            return found.overruled(LossStatus.UNPROVED, self._why_inconclusive)
+            return found.with_status(LossStatus.UNPROVED, self._why_inconclusive)
         return found
 
     def _classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
@@ -102,7 +108,7 @@ class LossClassifier:
         by_epoch: dict[int, list[int]] = defaultdict(list)
         untraced = []
         for row in rows:
-            if self._facts.run.reports and self.copies.judged[row]:
+            if self._facts.run.reports and self.copies.traced[row]:
                 by_epoch[int(ledger.epoch[row])].append(row)
             else:
                 untraced.append(row)
@@ -112,7 +118,7 @@ class LossClassifier:
             yield LostElement(write, self._classify_black_box(WriteTrace.of(write, self._facts.contract)))
 
     def _classify_black_box(self, trace: WriteTrace) -> Classification:
-        facts, loss = self._facts, UnreportedLoss(self._facts, trace)
+        facts, loss = self._facts, BlackBoxLoss(self._facts, trace)
         rules = (
             black_box.classify_by_roles
             if Permit.FAILOVER_SUFFIX in facts.contract.permits
@@ -122,7 +128,7 @@ class LossClassifier:
         if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.reads.stale_reads:
             # A read of the primary may suggest an earlier loss. It is not proof, because the read may be stale.
             at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
-            earlier = rules(UnreportedLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
+            earlier = rules(BlackBoxLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
             if earlier.status is LossStatus.FORBIDDEN:
                 found = unproved(
                     f"{loss.node} lacked the write at {at(at_ns)}, before any permitted cause of loss"
@@ -130,11 +136,17 @@ class LossClassifier:
         kept = found.status is LossStatus.PERMITTED and loss.at_final_cut()
         if kept and (loss.horizon_ns < kept.call_ns or rules(kept).status is not LossStatus.PERMITTED):
             found = unproved(f"{kept.node} showed the write until the final power cut, which permits no loss")
-        if found.status is LossStatus.FORBIDDEN and (lied_to := facts.lied_to(since_ns=loss.call_ns)):
-            found = unproved(f"the disks of {names(lied_to)} lied about flushes, and may have lost the write")
+        if found.status is LossStatus.FORBIDDEN and (
+            nodes_with_faked_flushes := facts.nodes_with_faked_flushes(since_ns=loss.call_ns)
+        ):
+            found = unproved(
+                f"the disks of {names(nodes_with_faked_flushes)} lied about flushes, and may have lost the write"
+            )
         found = self._allow_for_forced_promotion(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
-        causes = suspects(facts.run.injections, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns)
+        causes = suspect_injections(
+            facts.run.injections, node=loss.node, since_ns=loss.call_ns, until_ns=until_ns
+        )
         found = replace(found, injections=tuple(injection.id for injection in causes))
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
@@ -159,7 +171,9 @@ class LossClassifier:
         for first in range(0, len(found), _BATCH_SIZE):
             some = found[first : first + _BATCH_SIZE]
             writes = map(ledger.write, some.tolist())
-            for write, copies in zip(writes, fates(self._facts, epoch, ledger.offset[some]), strict=True):
+            for write, copies in zip(
+                writes, copy_lifetimes(self._facts, epoch, ledger.offset[some]), strict=True
+            ):
                 reported = self._by_reports.classify(write, copies)
                 if reported.election:
                     until_ns = reported.election.at_ns + self._facts.tolerance_ns

@@ -31,8 +31,8 @@ from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders, count_copies
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
-from checkers.evidence.missing_copies import late_copies, shortfalls
-from checkers.evidence.text import at, names, rest
+from checkers.evidence.missing_copies import group_missing_copies, late_copies
+from checkers.evidence.text import at, names, summarize_remaining
 from harness.api import (
     Checker,
     CheckResult,
@@ -55,7 +55,7 @@ class CopiesAtAck(Checker):
     """Checks that each write had the guaranteed copies when it was acknowledged."""
 
     name = "copies"
-    judges_reports = True
+    needs_only_events = True
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Check every acknowledged write. This takes about 4 µs per write."""
@@ -67,7 +67,7 @@ class CopiesAtAck(Checker):
         short, unproved, untraced = map(ledger.operations, (copies.short, copies.unproved, copies.untraced))
         if not run.reports:
             return _check_black_box(self.name, facts, copies)
-        statistics = {"judged": acknowledged - untraced, "short": short, "unproved": unproved}
+        statistics = {"checked": acknowledged - untraced, "short": short, "unproved": unproved}
         if known := [len(holders.disk) for holders in copies.patterns if not holders.unknown]:
             statistics["fewest_disks"] = min(known)
         if not acknowledged:
@@ -102,7 +102,7 @@ def _check_black_box(name: str, facts: RunFacts, copies: Copies) -> CheckResult:
 
 
 def _findings(facts: RunFacts, copies: Copies) -> Iterator[Finding]:
-    for mask, diagnosis in shortfalls(facts, copies):
+    for mask, diagnosis in group_missing_copies(facts, copies):
         for finding in _explanations(facts, copies, mask, Verdict.FAILED, "acknowledged with too few copies"):
             yield replace(finding, diagnosis=diagnosis)
 
@@ -115,16 +115,16 @@ def _explanations(
         lines = tuple(_explanation(facts, write, copies.holders(write.row)))
         yield Finding(verdict=verdict, title=f"{write.element} was {what}", lines=lines)
     if others := [(write.epoch, write.offset) for write in writes]:
-        yield rest(verdict, what, others)
+        yield summarize_remaining(verdict, what, others)
 
 
 def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterator[str]:
     contract, returned_ns = facts.contract, write.return_ns or 0
-    degraded = " (degraded)" if holders.demand else ""
+    degraded = " (degraded)" if holders.in_sync_sets else ""
     entry = "" if write.offset is None else f" as offset {write.offset} of epoch {write.epoch}"
     yield f"{at(returned_ns)}: acknowledged{degraded} by {holders.primary or 'an unknown primary'}{entry}"
-    if holders.demand:
-        others = " or ".join(names(nodes) for nodes in holders.demand if nodes)
+    if holders.in_sync_sets:
+        others = " or ".join(names(nodes) for nodes in holders.in_sync_sets if nodes)
         yield "guaranteed: on the primary's own disk" + (
             f", and on the in-sync nodes: {others}" if others else ""
         )

@@ -20,7 +20,7 @@ from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.positions import position_at
 from checkers.evidence.text import at, becomes_primary, fault_name, listed, names, seconds, with_explanation
 from harness.api import Cause, Diagnosis, Elected, ExplanationStep, Finding, Injection, Verdict, decisive
-from harness.api.injection import Effect, only_planned_work
+from harness.api.injection import Effect, only_maintenance
 from harness.api.system import LEAST_ADVANCED
 from harness.text import lost_of, plural
 
@@ -37,7 +37,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
         LossStatus.UNPROVED: f"the evidence does not show whether {mode} permits it",
         LossStatus.PERMITTED: f"{mode} permits it",
     }[found.status]
-    no_failure = only_planned_work(facts.run.injections) and not facts.run.unexpected_exits
+    no_failure = only_maintenance(facts.run.injections) and not facts.run.unexpected_exits
     if found.status is LossStatus.PERMITTED and no_failure:
         conclusion += ", although no machine failed"
     alone = None if found.copies or found.election else _acknowledged_alone(facts, ids)
@@ -54,7 +54,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     if found.election and (more := len(np.unique(ledger.epoch[np.isin(ledger.id, ids)])) - 1):
         sentence += f" Writes of {plural(more, 'later epoch')} were lost in the same way."
     follows, through = _explained_by(found, ids, reports=facts.run.reports)
-    faults = list(dict.fromkeys(filter(None, (last, *faults, *destroyers(facts, first)))))
+    faults = list(dict.fromkeys(filter(None, (last, *faults, *destroying_faults(facts, first)))))
     diagnosis = Diagnosis(
         clause=f"{found.status}-loss",
         title=f"{lost_of(len(ids), ledger.operations(ledger.acknowledged()))}, and {conclusion}",
@@ -69,7 +69,7 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
     return with_explanation(diagnosis, *faults, *steps)
 
 
-def destroyers(facts: RunFacts, lost: LostElement) -> list[Injection]:
+def destroying_faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     """Return the faults that destroyed a copy of the write before its loss was certain.
 
     Without node events, any node may have had a copy. The result then contains, for each node, the first fault
@@ -92,7 +92,7 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injec
 
     Without node events, return the last fault that may have destroyed a copy before a later write survived.
     """
-    faults = destroyers(facts, lost)
+    faults = destroying_faults(facts, lost)
     if copies := lost.classification.copies:
         last = max(copies, key=lambda copy: copy.lost_ns or FOREVER)
         return next((each for each in faults if each.id == last.injection and each.injection_proven), None)
@@ -318,7 +318,7 @@ _GONE = {
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
     """Return the explanation of a lost write: the events in order, and then the classification."""
-    ids = {*lost.classification.injections, *(injection.id for injection in destroyers(facts, lost))}
+    ids = {*lost.classification.injections, *(injection.id for injection in destroying_faults(facts, lost))}
     injections = [injection for injection in facts.run.injections if injection.id in ids]
     events = [
         (lost.write.call_ns, f"called: {lost.write.element}"),

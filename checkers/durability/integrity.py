@@ -15,7 +15,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.evidence.anomalous_reads import Sighting, Sightings
+from checkers.evidence.anomalous_reads import AnomalousReads, ReadSummary
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.text import at, last_fault, names, with_explanation, write_steps
@@ -36,7 +36,7 @@ from harness.api import (
     runbook,
     violation,
 )
-from harness.api.injection import UNSOUND_DISK
+from harness.api.injection import UNRELIABLE_DISK
 from harness.history.history import FAIL, INFO
 from harness.text import plural
 
@@ -51,7 +51,7 @@ class _Damage(Struct, frozen=True):
     key: str
     write: LedgerRow | None
     what: str
-    read: Sighting | None = None
+    read: ReadSummary | None = None
 
 
 def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
@@ -105,7 +105,7 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
             f"the final state of {facts.run.final_primary} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
-    for (key, value), read_summary in facts.run.derived(Sightings).refused.items():
+    for (key, value), read_summary in facts.run.derived(AnomalousReads).refused.items():
         if value not in ledger.final.get(key, ()):
             finding = violation(f"{key}={value} was refused, but a read returned it", str(read_summary))
             yield _Damage(
@@ -118,7 +118,7 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
     for key, value in facts.ledger.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
-    seen = facts.run.derived(Sightings)
+    seen = facts.run.derived(AnomalousReads)
     written = facts.ledger.absent() if seen.absent else {}
     for (key, value), read_summary in seen.absent.items():
         if (key, value) not in written:
@@ -128,7 +128,7 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
 
 def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
     """Find elements that a list shows twice."""
-    for (key, value), read_summary in facts.run.derived(Sightings).repeated.items():
+    for (key, value), read_summary in facts.run.derived(AnomalousReads).repeated.items():
         finding = violation(
             f"{key}={value} was written once, and is in its list more than once", str(read_summary)
         )
@@ -180,7 +180,7 @@ def _missed(
 
 def _find_order_violations(facts: RunFacts) -> Iterator[_Damage]:
     """Find reads of lists that the final list contradicts."""
-    for disorder in facts.run.derived(Sightings).disorders:
+    for disorder in facts.run.derived(AnomalousReads).order_violations:
         how = "without" if disorder.missing else "before"
         finding = violation(
             f"a read of {disorder.key} showed {disorder.second} {how} {disorder.first}",
@@ -272,7 +272,9 @@ class Integrity(Checker):
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
         damaged_disks = [
-            node for node in runbook.struck(run.injections, UNSOUND_DISK) if node in run.contract.nodes
+            node
+            for node in runbook.affected_nodes(run.injections, UNRELIABLE_DISK)
+            if node in run.contract.nodes
         ]
         permitted_cause = (
             f"a fault damaged the disk of {names(damaged_disks)}" if damaged_disks else checker.why(run)

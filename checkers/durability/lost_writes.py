@@ -22,7 +22,14 @@ from checkers.durability.classifier import LossClassifier, LostElement
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.text import at, becomes_primary, last_fault, names, rest, with_explanation
+from checkers.evidence.text import (
+    at,
+    becomes_primary,
+    last_fault,
+    names,
+    summarize_remaining,
+    with_explanation,
+)
 from harness.api import (
     Checker,
     CheckResult,
@@ -85,7 +92,7 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
                 title, f"{when}: {why}", diagnosis=_diagnose_reused_epoch(facts, title, before, after, kind)
             )
     for first, second in facts.lineage.rivals:
-        forgetful = facts.lied_to(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
+        forgetful = facts.nodes_with_faked_flushes(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
         permitted_cause = (
             f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
@@ -237,7 +244,7 @@ class LossTotals:
                 left -= len(found)
                 others = islice(zip(group.epochs, group.offsets, strict=True), len(found), None)
                 if entries := [entry if min(entry) >= 0 else (None, None) for entry in others]:
-                    found.append(rest(VERDICTS[status], f"{what}, {status}", entries))
+                    found.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
                 yield from (replace(finding, diagnosis=diagnosis) for finding in found)
 
     def _with(self, status: LossStatus) -> Iterator[_LossGroup]:

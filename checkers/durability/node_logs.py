@@ -51,7 +51,7 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.api.injection import UNSOUND_DISK
+from harness.api.injection import UNRELIABLE_DISK
 from harness.text import plural
 
 _AFTER = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}
@@ -61,7 +61,7 @@ class Retention(Checker):
     """Checks that nodes keep what they reported as durable."""
 
     name = "retention"
-    judges_reports = True
+    needs_only_events = True
 
     def check(self, run: RecordedRun) -> CheckResult:
         if not run.reports:
@@ -89,11 +89,11 @@ class _DurableLog:
         self._node = node
         self._facts = RunFacts(run)
         self._injections = [injection for injection in run.injections if node in injection.targets]
-        self._sealed = run.sealed or not run.strangers
+        self._sealed = run.sealed or not run.external_kills_possible
         self._unexpected_exits_ns = [
             unexpected_exit.at_ns
             for unexpected_exit in run.unexpected_exits
-            if run.strangers and unexpected_exit.node == node
+            if run.external_kills_possible and unexpected_exit.node == node
         ]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
@@ -118,7 +118,7 @@ class _DurableLog:
                 self._ranges.clear()
             case Damaged(at_ns=at_ns):
                 self.restarts += 1
-                if not self._faults_with(at_ns, UNSOUND_DISK):
+                if not self._faults_with(at_ns, UNRELIABLE_DISK):
                     yield self._refusal(event)
 
     def _check_restart(self, started: Started) -> Iterator[Finding]:
@@ -215,7 +215,7 @@ class Truncation(Checker):
     """Checks that no node truncates an acknowledged entry that its primary holds."""
 
     name = "truncation"
-    judges_reports = True
+    needs_only_events = True
 
     def check(self, run: RecordedRun) -> CheckResult:
         """Check the run in O(events), plus one pass over the writes for each suspicious truncation."""

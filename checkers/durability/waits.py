@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, proved_during
+from checkers.evidence.fault_effects import FOREVER, proven_interval
 from checkers.evidence.text import listed
 from harness.api import (
     Checker,
@@ -166,7 +166,7 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
 
 def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
     """Return the copy that an injection stalled, and the time in which it did so on all its targets."""
-    if not (during := proved_during(injection)) or injection.spared or not injection.primary:
+    if not (during := proven_interval(injection)) or injection.spared or not injection.primary:
         return None
     if spans := injection.flushes_stalled.values():
         copy = Copy.PRIMARY_DISK if injection.primary in injection.targets else Copy.REPLICA_DISK

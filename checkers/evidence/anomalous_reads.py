@@ -16,7 +16,7 @@ from harness.api import Element, Operation, Outcome, Permit, RecordedRun, Visibi
 from harness.history.history import FAIL, OK
 
 
-class Sighting(Struct, frozen=True, kw_only=True):
+class ReadSummary(Struct, frozen=True, kw_only=True):
     """The operation id, client process, node and times of an acknowledged read."""
 
     id: int
@@ -26,7 +26,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
     return_ns: int
 
     @classmethod
-    def of(cls, read: Operation) -> "Sighting":
+    def of(cls, read: Operation) -> "ReadSummary":
         """Return the summary of an acknowledged read."""
         assert read.return_ns is not None, "an answered read has returned"
         return cls(
@@ -43,35 +43,35 @@ class Sighting(Struct, frozen=True, kw_only=True):
         return f"{at(self.return_ns)}: read{where} by process {self.process} (operation {self.id})"
 
 
-class Disorder(Struct, frozen=True, kw_only=True):
+class OrderViolation(Struct, frozen=True, kw_only=True):
     """A read of a list that showed `second` before `first`, or without `first`, contrary to the final list."""
 
     key: str
     first: int
     second: int
     missing: bool
-    read_summary: Sighting
+    read_summary: ReadSummary
 
 
-class Sightings:
+class AnomalousReads:
     """The reads of a run that contradict its final state. Get an instance with `run.derived(AnomalousReads)`."""
 
     def __init__(self, run: RecordedRun) -> None:
-        self.absent: dict[Element, Sighting] = {}
+        self.absent: dict[Element, ReadSummary] = {}
         """The first read of each element that is missing from the final state."""
         self.last_shown: dict[Element, dict[str, int]] = {}
         """For each `absent` element and each node, the call time of the last read that showed the element."""
-        self.reads: dict[tuple[str, str], list[Sighting]] = defaultdict(list)
+        self.reads: dict[tuple[str, str], list[ReadSummary]] = defaultdict(list)
         """Each `get`, and each `peek` of a promoted node, by node and key. Only keys that lack a write appear."""
         self.any_shown = False
         """Whether a read showed an element before the clients stopped."""
         self.saw_absent = array("q")
         """The ids of all reads that showed an `absent` element."""
-        self.refused: dict[Element, Sighting] = {}
+        self.refused: dict[Element, ReadSummary] = {}
         """The first read of each element whose write had failed."""
-        self.repeated: dict[Element, Sighting] = {}
+        self.repeated: dict[Element, ReadSummary] = {}
         """The first read that showed an element twice in one list."""
-        self.disorders: list[Disorder] = []
+        self.order_violations: list[OrderViolation] = []
         facts = RunFacts(run)
         self._run = run
         self._final = facts.ledger.final
@@ -94,7 +94,7 @@ class Sightings:
                 for key in incomplete_keys.intersection(
                     operation.args[0] if operation.f == "peek" else operation.args[:1]
                 ):
-                    self.reads[operation.node, key].append(Sighting.of(operation))
+                    self.reads[operation.node, key].append(ReadSummary.of(operation))
             shown: dict[str, list[int]] = {}
             for key, value in run.workload.sees(operation) if operation.outcome is Outcome.OK else ():
                 shown.setdefault(key, []).append(value)
@@ -125,14 +125,14 @@ class Sightings:
             )
         disorder = self._order.contradiction(key, values, read)
         if disorder is not None:
-            self.disorders.append(disorder)
+            self.order_violations.append(disorder)
 
 
 def _record_first_read(
-    found: dict[Element, Sighting], key: str, values: Iterable[int], read: Operation
+    found: dict[Element, ReadSummary], key: str, values: Iterable[int], read: Operation
 ) -> None:
     for value in sorted(values):
-        found.setdefault((key, value), Sighting.of(read))
+        found.setdefault((key, value), ReadSummary.of(read))
 
 
 class _Order:
@@ -147,7 +147,7 @@ class _Order:
         self._facts, self._ledger = facts, facts.ledger
         self._order_is_checked = not facts.primary_may_change or _shows_only_what_survives(facts)
 
-    def contradiction(self, key: str, values: Sequence[int], read: Operation) -> Disorder | None:
+    def contradiction(self, key: str, values: Sequence[int], read: Operation) -> OrderViolation | None:
         """Return how a read of a list contradicts the final one, or None if that is not certain."""
         final = self._ledger.final.get(key)
         if not self._order_is_checked or final is None or key not in self._ledger.lists:
@@ -167,12 +167,12 @@ class _Order:
         if shown == stable[: len(shown)]:
             return None
         expected, found = next(pair for pair in zip(stable, shown, strict=False) if pair[0] != pair[1])
-        return Disorder(
+        return OrderViolation(
             key=key,
             first=expected,
             second=found,
             missing=expected not in shown,
-            read_summary=Sighting.of(read),
+            read_summary=ReadSummary.of(read),
         )
 
     def _acknowledged(self, key: str) -> dict[int, int]:

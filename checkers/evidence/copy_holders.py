@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import destructions, perhaps_alone, proved_during
+from checkers.evidence.fault_effects import destructions, proven_interval, sole_member_intervals
 from checkers.evidence.ledger import LedgerRow
 from checkers.evidence.node_events import NEVER
 from checkers.evidence.primaries import Terms
@@ -40,7 +40,7 @@ class _Interval(Struct, frozen=True, kw_only=True):
     """The nodes whose memory contents a fault is destroying."""
 
 
-class Reach:
+class Reachability:
     """Computes which nodes could reach each other at each time. Get an instance with `run.derived(Reachability)`.
 
     Interval i ends at `changes_ns[i]`.
@@ -48,7 +48,7 @@ class Reach:
 
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
-        proved = [(each, *during) for each in run.injections if (during := proved_during(each))]
+        proved = [(each, *during) for each in run.injections if (during := proven_interval(each))]
         destroyed = destructions(run.injections, kills=run.contract.copies.kill_destroys_replica_copy)
         cuts = {
             each.id: {link for evidence in each.injected for link in evidence.cut} for each, _, _ in proved
@@ -137,7 +137,7 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
     return sources.union(*(networkx.descendants(graph, each) for each in sources if each in graph))
 
 
-Demand = tuple[frozenset[str], ...]
+InSyncSets = tuple[frozenset[str], ...]
 """The in-sync sets of a degraded acknowledgement. The primary and all nodes of one set must have the write."""
 
 _DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
@@ -153,7 +153,7 @@ class Holders(Struct, frozen=True, kw_only=True):
     """The nodes that may or may not have had a copy."""
     unflushed: frozenset[str] = frozenset()
     """The nodes whose flushes were stalled, so that they had the write at most in memory."""
-    demand: Demand = ()
+    in_sync_sets: InSyncSets = ()
     """Empty unless the acknowledgement was degraded."""
 
     @property
@@ -172,16 +172,16 @@ class Holders(Struct, frozen=True, kw_only=True):
 
     def _satisfies(self, contract: Contract, primary: str, assumed: frozenset[str]) -> bool:
         disk, memory = self.disk | (assumed - self.unflushed), self.memory | assumed
-        if not self.demand:
+        if not self.in_sync_sets:
             return contract.enough(primary=primary, on_disk=disk, in_memory=memory)
         held = disk | memory if contract.copies.replica_storage is Medium.MEMORY else disk
-        return primary in disk and any(nodes <= held for nodes in self.demand)
+        return primary in disk and any(nodes <= held for nodes in self.in_sync_sets)
 
 
 class Copies(Struct, frozen=True, kw_only=True):
     """The copies of all acknowledged writes. Each array has one item for each row of the ledger."""
 
-    judged: Mask
+    traced: Mask
     """The acknowledged rows whose reply gave an epoch and an offset."""
     untraced: Mask
     """The other acknowledged rows."""
@@ -208,25 +208,27 @@ def _copies(run: RecordedRun) -> Copies:
     facts = RunFacts(run)
     ledger, contract = facts.ledger, facts.contract
     acknowledged = ledger.acknowledged()
-    judged = acknowledged & (ledger.epoch >= 0) & (ledger.offset >= 0)
+    traced = acknowledged & (ledger.epoch >= 0) & (ledger.offset >= 0)
     rows = np.flatnonzero(acknowledged)
     rows = rows[np.lexsort((ledger.offset[rows], ledger.epoch[rows]))]
     reached, reach = _reached(facts, rows)
     within = {node: np.array([node in nodes for nodes in reach], np.bool_) for node in contract.nodes}
-    columns = {node: _state(facts, rows, node, judged[rows], within[node][reached]) for node in within}
+    columns = {node: _state(facts, rows, node, traced[rows], within[node][reached]) for node in within}
     primary, primaries = _primaries(facts, rows)
-    demand, demands = _demands(facts, rows)
-    first, code = _distinct([*columns.values(), primary, demand], len(rows))
-    patterns = tuple(_holders(columns, row, primaries[primary[row]], demands[demand[row]]) for row in first)
+    in_sync_sets, demands = _demands(facts, rows)
+    first, code = _distinct([*columns.values(), primary, in_sync_sets], len(rows))
+    patterns = tuple(
+        _holders(columns, row, primaries[primary[row]], demands[in_sync_sets[row]]) for row in first
+    )
     proved = np.array([holders.enough(contract) for holders in patterns], np.bool_)
     possible = np.array([holders.perhaps_enough(contract) for holders in patterns], np.bool_)
-    short, unproved = np.zeros_like(judged), np.zeros_like(judged)
-    pattern = np.full(len(judged), -1, dtype=np.int64)
+    short, unproved = np.zeros_like(traced), np.zeros_like(traced)
+    pattern = np.full(len(traced), -1, dtype=np.int64)
     pattern[rows] = code
-    short[rows], unproved[rows] = ~possible[code], (possible & ~proved)[code] & judged[rows]
+    short[rows], unproved[rows] = ~possible[code], (possible & ~proved)[code] & traced[rows]
     return Copies(
-        judged=judged,
-        untraced=acknowledged & ~judged,
+        traced=traced,
+        untraced=acknowledged & ~traced,
         short=short,
         unproved=unproved,
         pattern=pattern,
@@ -241,7 +243,7 @@ def holder_sets(
 
     Each set is paired with its primary, which is `node` unless the primary is unknown.
     """
-    contract, reach = facts.contract, facts.run.derived(Reach)
+    contract, reach = facts.contract, facts.run.derived(Reachability)
     copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
     found = []
     for primary in _possible_origins(facts, node, call_ns, until_ns):
@@ -269,7 +271,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     must not acknowledge an unconfirmed copy. If several nodes may have received the write first, the choice that
     is most favorable to the system is used.
     """
-    ledger, reach = facts.ledger, facts.run.derived(Reach)
+    ledger, reach = facts.ledger, facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
     times = [np.searchsorted(changes_ns, each[rows], "right") for each in (ledger.call_ns, ledger.return_ns)]
     masks = ((node, _unflushed(facts, rows, node)) for node in facts.contract.nodes)
@@ -293,7 +295,7 @@ def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, boo
     return enough, bool(disks), len(nodes)
 
 
-def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) -> Ints:
+def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) -> Ints:
     """Return the state of one node's copy of each row at its acknowledgement, as bits."""
     call, returned = facts.ledger.call_ns[rows], facts.ledger.return_ns[rows] + facts.tolerance_ns
     on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
@@ -304,7 +306,7 @@ def _state(facts: RunFacts, rows: Ints, node: str, judged: Mask, reached: Mask) 
     for lie in facts.lying_disks:
         if lie.node == node:
             on_disk |= (call <= lie.until_ns) & (returned >= lie.from_ns)
-    unknown = (facts.reports.silent_since(node, returned) | ~judged) & ~on_disk & reached
+    unknown = (facts.reports.silent_since(node, returned) | ~traced) & ~on_disk & reached
     state: Ints = _DISK * on_disk + _MEMORY * (in_memory | on_disk) + _UNKNOWN * unknown
     state += _UNFLUSHED * (unflushed & ~on_disk)
     return state
@@ -337,7 +339,7 @@ def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...
     primaries = (*ledger.nodes, *(each.node for each in elections.values()), _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
     codes = np.where(unnamed, len(primaries) - 1, ledger.node[rows])
-    codes[unnamed & (ledger.return_ns[rows] < facts.disturbed_ns)] = len(primaries) - 2
+    codes[unnamed & (ledger.return_ns[rows] < facts.first_disruption_ns)] = len(primaries) - 2
     for index, epoch in enumerate(elections):
         codes[unnamed & (ledger.epoch[rows] == epoch)] = len(ledger.nodes) + index
     return codes, primaries
@@ -349,23 +351,23 @@ def _only_primary(facts: RunFacts) -> str | None:
     return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 
 
-def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Demand]]:
+def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
     """Return the in-sync sets that each row requires, as codes and a table of values."""
     codes = np.zeros(len(rows), dtype=np.int64)
-    found: dict[Demand, int] = {(): 0}
+    found: dict[InSyncSets, int] = {(): 0}
     if facts.contract.copies.degrades_silently:
-        codes[facts.ledger.return_ns[rows] >= facts.disturbed_ns] = found.setdefault((frozenset(),), 1)
-    for from_ns, until_ns in facts.run.derived(perhaps_alone):
+        codes[facts.ledger.return_ns[rows] >= facts.first_disruption_ns] = found.setdefault((frozenset(),), 1)
+    for from_ns, until_ns in facts.run.derived(sole_member_intervals):
         within = (facts.ledger.return_ns[rows] >= from_ns) & (facts.ledger.call_ns[rows] <= until_ns)
         codes[within] = found.setdefault((frozenset(),), 1)
     if facts.contract.copies.degrades:
         for index in np.flatnonzero(facts.ledger.degraded[rows]).tolist():
-            demand = _demand(facts, facts.ledger.write(int(rows[index])))
-            codes[index] = found.setdefault(demand, len(found))
+            in_sync_sets = _demand(facts, facts.ledger.write(int(rows[index])))
+            codes[index] = found.setdefault(in_sync_sets, len(found))
     return codes, list(found)
 
 
-def _demand(facts: RunFacts, write: LedgerRow) -> Demand:
+def _demand(facts: RunFacts, write: LedgerRow) -> InSyncSets:
     """Return the in-sync set of each state that the primary was in between the call and the return."""
     states = facts.reports.degraded_states(
         facts.primary_of(write), write.epoch, from_ns=write.call_ns, until_ns=write.end_ns
@@ -373,13 +375,18 @@ def _demand(facts: RunFacts, write: LedgerRow) -> Demand:
     return tuple(dict.fromkeys(frozenset(nodes) for nodes in states)) or (frozenset(),)
 
 
-def _holders(states: Mapping[str, Ints], row: int, primary: str | None, demand: Demand) -> Holders:
+def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_sets: InSyncSets) -> Holders:
     disk, memory, unknown, unflushed = (
         frozenset(node for node, state in states.items() if state[row] & bit)
         for bit in (_DISK, _MEMORY, _UNKNOWN, _UNFLUSHED)
     )
     return Holders(
-        primary=primary, disk=disk, memory=memory, unknown=unknown, unflushed=unflushed, demand=demand
+        primary=primary,
+        disk=disk,
+        memory=memory,
+        unknown=unknown,
+        unflushed=unflushed,
+        in_sync_sets=in_sync_sets,
     )
 
 

@@ -62,7 +62,7 @@ class _Incident(Struct, frozen=True, kw_only=True):
     injection: int | None = None
 
 
-def fates(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
+def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
     """Return the copies of each entry of `epoch` at `offsets` (sorted), by node and time.
 
     The cost for each node is O(incidents * (node events + offsets)).

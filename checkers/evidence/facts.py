@@ -14,10 +14,10 @@ from checkers.evidence.fault_effects import (
     active_injections,
     destructions,
     lying_disks,
-    perhaps_down,
+    possibly_down_nodes,
 )
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
-from checkers.evidence.node_events import ReportIndex
+from checkers.evidence.node_events import NodeEventIndex
 from harness.api import Cause, Effect, Elected, Injection, Reads, RecordedRun
 from harness.api.system import MOST_ADVANCED
 
@@ -59,7 +59,7 @@ class RunFacts:
         return changed
 
     @cached_property
-    def disturbed_ns(self) -> int:
+    def first_disruption_ns(self) -> int:
         """The start of the first fault that may have made the system change its primary or its in-sync set.
 
         A flush stall or a partition is ignored if it overlaps no other fault and is much shorter than the system's
@@ -105,7 +105,9 @@ class RunFacts:
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
         since_ns, until_ns = before.at_ns - self.tolerance_ns, after.at_ns + self.tolerance_ns
-        return not self.lied_to(since_ns=since_ns, until_ns=until_ns).isdisjoint((after.node, *after.heard))
+        return not self.nodes_with_faked_flushes(since_ns=since_ns, until_ns=until_ns).isdisjoint(
+            (after.node, *after.heard)
+        )
 
     def lost_its_disk(self, before: Elected, after: Elected) -> bool:
         """Return whether a fault may have destroyed a node's disk between two elections that the node won."""
@@ -128,11 +130,11 @@ class RunFacts:
         )
         return max(ordered, key=lambda each: each.from_ns, default=None)
 
-    def asked(self, promotion: Injection) -> frozenset[str]:
+    def compared_nodes(self, promotion: Injection) -> frozenset[str]:
         """Return the nodes whose logs an operator certainly compared, to promote the most advanced."""
         if promotion.compared or promotion.aim != MOST_ADVANCED:
             return frozenset(promotion.compared or promotion.candidates)
-        return frozenset(self.contract.nodes) - perhaps_down(self.run.injections, promotion.from_ns)
+        return frozenset(self.contract.nodes) - possibly_down_nodes(self.run.injections, promotion.from_ns)
 
     def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
         """Return the first acknowledged write that was called after `after_ns` and survived in the log of `key`.
@@ -163,11 +165,11 @@ class RunFacts:
         return survived
 
     @cached_property
-    def reports(self) -> ReportIndex:
+    def reports(self) -> NodeEventIndex:
         """The index of the node events."""
         return self.run.derived(_reports)
 
-    def lied_to(self, *, since_ns: int, until_ns: int = FOREVER) -> frozenset[str]:
+    def nodes_with_faked_flushes(self, *, since_ns: int, until_ns: int = FOREVER) -> frozenset[str]:
         """Return the nodes whose disks may have faked a flush and then discarded the data in a power failure.
 
         Only data written at or after `since_ns`, and power failures up to `until_ns`, are considered.
@@ -265,5 +267,5 @@ def _lineage(run: RecordedRun) -> Lineage:
     return Lineage.of(run.events)
 
 
-def _reports(run: RecordedRun) -> ReportIndex:
-    return ReportIndex(run.events)
+def _reports(run: RecordedRun) -> NodeEventIndex:
+    return NodeEventIndex(run.events)

@@ -23,7 +23,7 @@ from checkers.evidence.text import at
 from harness.api import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun, Role
 from harness.api.observer import StatusSample
 
-SHORTLY_NS = 1_000_000_000
+RECENT_ACK_NS = 1_000_000_000
 """The longest time between the last acknowledgement and the fault."""
 
 
@@ -78,7 +78,7 @@ def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
             and injection.injection_proven
             and injection.healing_ns is not None
         ):
-            busy = (abs(returns_ns - injection.from_ns) <= SHORTLY_NS).any()
+            busy = (abs(returns_ns - injection.from_ns) <= RECENT_ACK_NS).any()
             yield Takeover(
                 former=f"the server behind {', '.join(injection.targets)}",
                 successor="another server",
@@ -196,8 +196,8 @@ def _why_not_a_test(facts: RunFacts, before: _Term, term: _Term, until_ns: int) 
     acting = active_injections(stopping, since_ns=fault_ns, until_ns=fault_ns)
     first_ns = min((injection.from_ns for injection in acting), default=fault_ns)
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
-    if not ((returns_ns >= first_ns - SHORTLY_NS) & (returns_ns <= fault_ns)).any():
-        return f"nothing had been acknowledged in the last {SHORTLY_NS / 1e9:g} s before the fault"
+    if not ((returns_ns >= first_ns - RECENT_ACK_NS) & (returns_ns <= fault_ns)).any():
+        return f"nothing had been acknowledged in the last {RECENT_ACK_NS / 1e9:g} s before the fault"
     if not _acknowledged_in_term(facts, former, term, until_ns):
         return f"{term.node} acknowledged nothing as the primary"
     return None
@@ -222,7 +222,7 @@ def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_
     """Return whether an injection kept the former primary down or isolated when its term ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
     if term.vacant_ns is not None and injection.has_effect(Effect.NETWORK_CUT):
-        since_ns -= SHORTLY_NS  # An isolated primary reports its role until it learns of the election.
+        since_ns -= RECENT_ACK_NS  # An isolated primary reports its role until it learns of the election.
     healing_ns = FOREVER if injection.healing_ns is None else injection.healing_ns
     if (
         injection.from_ns - tolerance_ns > term.at_ns

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from harness.api import Effect, Injection, RecordedRun, Role
-from harness.api.injection import DAMAGE, UNSOUND_DISK
+from harness.api.injection import DAMAGE, UNRELIABLE_DISK
 
 FOREVER = (1 << 62) - 1
 
@@ -94,7 +94,7 @@ def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
     )
 
 
-def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
+def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
     """Return the intervals in which a primary may legitimately be the only member, if `quorum_shrinks` is set.
 
     An interval begins when a member may leave the cluster, or when an operator bootstraps the cluster again. It
@@ -116,14 +116,14 @@ def perhaps_alone(run: RecordedRun) -> list[tuple[int, int]]:
     ]
 
 
-def proved_during(injection: Injection) -> tuple[int, int] | None:
+def proven_interval(injection: Injection) -> tuple[int, int] | None:
     """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
-    if not injection.injection_proven or injection.struck_ns is None:
+    if not injection.injection_proven or injection.effective_ns is None:
         return None
-    return injection.struck_ns, _first(injection.healing_ns)
+    return injection.effective_ns, _first(injection.healing_ns)
 
 
-def perhaps_down(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
+def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
     """Return the nodes that a fault may have kept from answering at a time."""
     return frozenset(
         node
@@ -133,7 +133,7 @@ def perhaps_down(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
     )
 
 
-def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
+def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
     """Return the nodes that may have lost data in an interval because a process ended or a disk failed."""
     found = {
         unexpected_exit.node
@@ -144,7 +144,7 @@ def crashed(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
         sudden = injection.has_effect(
             Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST
         )
-        lasting = injection.has_effect(Effect.DISK_FAILED, *UNSOUND_DISK)
+        lasting = injection.has_effect(Effect.DISK_FAILED, *UNRELIABLE_DISK)
         if lasting or (sudden and _first(injection.injected_ns) >= since_ns):
             found.update(injection.targets)
     return frozenset(found)
@@ -157,7 +157,7 @@ def active_injections(
     return [each for each in injections if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
 
 
-def suspects(
+def suspect_injections(
     injections: Sequence[Injection], *, node: str | None, since_ns: int, until_ns: int
 ) -> tuple[Injection, ...]:
     """Return the injections that may have caused the loss of a write that `node` acknowledged.

@@ -147,7 +147,7 @@ _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
 """The checkers that report an incorrect write or read. No valid order can contain such an operation."""
 
 
-def connected(run: RecordedRun, result: CheckResult) -> CheckResult:
+def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
     """Mark ordering violations as consequences of the incorrect writes and reads that they involve."""
     shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
     for key, old in shared.items():

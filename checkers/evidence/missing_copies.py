@@ -18,7 +18,7 @@ from harness.text import share_of
 DISK_ERROR = "after-a-disk-error"
 
 
-def shortfalls(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
+def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
     """Group the ledger's rows with too few copies, and yield each group with its diagnosis.
 
     If all rows were acknowledged in one special situation, such as after a disk error, that situation is the
@@ -102,7 +102,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     ledger, contract = facts.ledger, facts.contract
     write = ledger.write(_example(facts, mask))
     holders = copies.holders(write.row)
-    guarantee = "on the primary and on every node in sync" if holders.demand else contract.guarantee
+    guarantee = "on the primary and on every node in sync" if holders.in_sync_sets else contract.guarantee
     if stalled := _is_shown_by_stall(facts, holders):
         kind = "primary-not-flushed" if holders.primary in holders.unflushed else "replica-copy-missing"
         state = f"while no flush could finish on {listed(holders.unflushed)}"
@@ -134,7 +134,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
     diagnosis = Diagnosis(
-        clause="degraded-ack" if holders.demand and not situation else "ack",
+        clause="degraded-ack" if holders.in_sync_sets and not situation else "ack",
         title=f"{count} had fewer copies than {contract.mode} guarantees",
         sentence=f"At {at(write.end_ns)} {primary} acknowledged {what}; {contract.mode} guarantees that "
         f"the write is {guarantee}.",

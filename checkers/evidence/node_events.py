@@ -18,7 +18,7 @@ NEVER = (1 << 62) - 1
 """The time of an event that was not reported."""
 
 
-class ReportIndex:
+class NodeEventIndex:
     """The node events of a run, indexed by node. `events` must be sorted by time.
 
     The position of an event is its index in `events`. Positions also order events that have the same timestamp.

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import FOREVER, crashed
+from checkers.evidence.fault_effects import FOREVER, crashed_nodes
 from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
@@ -82,7 +82,7 @@ class Terms:
         begun = (term for term in reversed(self.terms) if term.first_ns <= at_ns)
         return max(begun, key=attrgetter("epoch"), default=None)
 
-    def serves(self, node: str, at_ns: int) -> bool:
+    def is_sampled_primary(self, node: str, at_ns: int) -> bool:
         """Return whether a sample taken shortly after `at_ns` shows the node as the primary."""
         sample = self._next(node, at_ns)
         return sample is not None and sample.role is Role.PRIMARY and sample.at_ns <= at_ns + 2 * SAMPLE_NS
@@ -110,7 +110,7 @@ class Terms:
             return False
         return sample.epoch < term.epoch and self.at(node, at_ns) is not None
 
-    def renewed(self, node: str, since_ns: int, until_ns: int) -> bool:
+    def term_changed(self, node: str, since_ns: int, until_ns: int) -> bool:
         """Return whether a node stepped down or became primary again during the interval."""
         return (
             self.stepped_down(node, since_ns, until_ns)
@@ -125,7 +125,7 @@ class Terms:
 
     def _epoch(self, run: RecordedRun, promotion: Promotion) -> int | None:
         sample = self._next(promotion.node, promotion.until_ns)
-        whole = sample and promotion.node not in crashed(run, promotion.until_ns, sample.at_ns)
+        whole = sample and promotion.node not in crashed_nodes(run, promotion.until_ns, sample.at_ns)
         return sample.epoch if sample and whole else None
 
 
@@ -163,7 +163,7 @@ def _promotions(facts: RunFacts) -> Iterator[Promotion]:
                 from_ns=injection.from_ns,
                 until_ns=FOREVER if until_ns is None else until_ns,
                 shown=injection.injection_proven,
-                compared=facts.asked(injection),
+                compared=facts.compared_nodes(injection),
             )
     for election in facts.lineage.elections.values():
         if election.cause is Cause.OPERATOR and facts.promotion_of(election) is None:

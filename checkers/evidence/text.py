@@ -51,7 +51,7 @@ def listed(nodes: Collection[str]) -> str:
     return " and ".join(names(nodes).rsplit(", ", 1))
 
 
-def runs(entries: Iterable[tuple[int | None, int | None]]) -> str:
+def format_offsets(entries: Iterable[tuple[int | None, int | None]]) -> str:
     """Format (epoch, offset) pairs, with consecutive offsets joined into ranges: "epoch 2: 4-9, 11"."""
     offsets: dict[int, set[int]] = defaultdict(set)
     for epoch, offset in entries:
@@ -60,9 +60,11 @@ def runs(entries: Iterable[tuple[int | None, int | None]]) -> str:
     return "; ".join(f"epoch {epoch}: {_format_ranges(found)}" for epoch, found in sorted(offsets.items()))
 
 
-def rest(verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | None]]) -> Finding:
+def summarize_remaining(
+    verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | None]]
+) -> Finding:
     """Return one finding for all the writes that get no explanation of their own."""
-    offsets = runs(entries)
+    offsets = format_offsets(entries)
     title = f"{len(entries)} more: {what}"
     return Finding(verdict=verdict, title=title, lines=(f"offsets of {offsets}",) if offsets else ())
 

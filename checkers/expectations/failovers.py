@@ -147,9 +147,9 @@ def suffix(run: RecordedRun) -> Answer:
     """Check that an epoch lost its last entries, and only those."""
     facts = RunFacts(run)
     ledger = facts.ledger
-    judged = count_copies(facts).judged & ledger.covered
-    survived = {epoch: last for epoch, (_, last) in ledger.offset_ranges(judged & facts.survived).items()}
-    lost = {epoch: first for epoch, (first, _) in ledger.offset_ranges(judged & ~ledger.present).items()}
+    traced = count_copies(facts).traced & ledger.covered
+    survived = {epoch: last for epoch, (_, last) in ledger.offset_ranges(traced & facts.survived).items()}
+    lost = {epoch: first for epoch, (first, _) in ledger.offset_ranges(traced & ~ledger.present).items()}
     if not lost:
         return not_shown("no write with a known log entry was lost")
     for epoch, first in lost.items():

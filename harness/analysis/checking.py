@@ -25,7 +25,7 @@ from harness.api.checker import (
 )
 from harness.errors import AckedError, DamagedError, SettingError, UsageError
 from harness.scenario import assembly
-from harness.scenario.scenario import Asked
+from harness.scenario.scenario import CheckerSpec
 from harness.verdict import Verdict
 
 GROUP = "acked.checkers"
@@ -58,7 +58,9 @@ def third_party() -> tuple[str, ...]:
     return plugins.third_party(GROUP)
 
 
-def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -> tuple[CheckResult, ...]:
+def run_checkers(
+    run: RecordedRun, asked: Sequence[CheckerSpec], others: Sequence[str]
+) -> tuple[CheckResult, ...]:
     """Return the result of each checker of a run.
 
     `asked` lists the checkers that the scenario requests, and `others` the third-party checkers that were
@@ -69,12 +71,12 @@ def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -
         usual = run.workload.checkers
     else:
         usual = tuple(checker.name for checker in _built_in() if _fits(checker, run))
-    needed = [Asked(name=run.workload.needed_checker)] if run.workload.needed_checker else []
+    needed = [CheckerSpec(name=run.workload.needed_checker)] if run.workload.needed_checker else []
     wanted = {each.name: each for each in (*needed, *asked)}
     results = []
     for name in dict.fromkeys((*usual, *wanted, *others)):
-        entry, chosen = wanted.get(name, Asked(name=name)), name in wanted or name in usual
-        result = guarded(name, partial(_check_run, entry, run, chosen=chosen))
+        entry, chosen = wanted.get(name, CheckerSpec(name=name)), name in wanted or name in usual
+        result = run_catching_errors(name, partial(_check_run, entry, run, chosen=chosen))
         if name in wanted and not result.applies:
             result = inconclusive_result(result.checker, f"asked for, but {result.summary}")
         results.append(result)
@@ -83,10 +85,10 @@ def judge_run(run: RecordedRun, asked: Sequence[Asked], others: Sequence[str]) -
     return tuple(results)
 
 
-def judge_reports(run: RecordedRun) -> tuple[CheckResult, ...]:
+def run_event_checkers(run: RecordedRun) -> tuple[CheckResult, ...]:
     """Return the results of the checkers that need only node events, and not the final state of the run."""
-    chosen = (each for each in _built_in() if each.judges_reports)
-    return tuple(guarded(each.name, partial(each.check, run)) for each in chosen)
+    chosen = (each for each in _built_in() if each.needs_only_events)
+    return tuple(run_catching_errors(each.name, partial(each.check, run)) for each in chosen)
 
 
 def _check(checker: Checker, run: RecordedRun) -> CheckResult:
@@ -99,14 +101,14 @@ def _check(checker: Checker, run: RecordedRun) -> CheckResult:
                 f"{checker.name} returned {result!r:.100}; expected a harness.api.checker.CheckResult"
             )
         if not type(checker).__module__.startswith("checkers."):
-            grouping.refuse_malformed(result)
+            grouping.validate_findings(result)
         return result
 
-    with blaming_damage(run):
+    with detect_damaged_history(run):
         return apply_undeclared_faults(check, run)
 
 
-def _check_run(asked: Asked, run: RecordedRun, *, chosen: bool) -> CheckResult:
+def _check_run(asked: CheckerSpec, run: RecordedRun, *, chosen: bool) -> CheckResult:
     try:
         checker = assembly.checker(asked)
         if chosen or _fits(checker, run):
@@ -121,7 +123,7 @@ def _check_run(asked: Asked, run: RecordedRun, *, chosen: bool) -> CheckResult:
 def _built_in() -> Sequence[Checker]:
     """Return Acked's own checkers, in the order of their results."""
     names = (name for name in plugins.installed(GROUP) if name not in third_party())
-    return [assembly.checker(Asked(name=name)) for name in sorted(names, key=RESULT_ORDER.index)]
+    return [assembly.checker(CheckerSpec(name=name)) for name in sorted(names, key=RESULT_ORDER.index)]
 
 
 def _fits(checker: Checker, run: RecordedRun) -> bool:
@@ -131,7 +133,7 @@ def _fits(checker: Checker, run: RecordedRun) -> bool:
         return True  # run the checker, so that the user sees how it fails
 
 
-def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
+def run_catching_errors(name: str, check: Callable[[], CheckResult]) -> CheckResult:
     """Return the result of `check`. If it raises an exception, return an `error` result with the traceback.
 
     Running out of memory gives an inconclusive result. SettingError propagates, because the user must fix it.
@@ -143,7 +145,7 @@ def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
     except (DamagedError, UsageError) as error:  # bad input needs no traceback
         return result_of(name, str(error), [Finding(verdict=Verdict.ERROR, title=str(error))])
     except Exception as error:
-        if ran_out(error):
+        if is_out_of_memory(error):
             result = out_of_memory(name, error)
         else:
             summary = f"the checker failed: {type(error).__name__}: {error}"
@@ -154,7 +156,7 @@ def guarded(name: str, check: Callable[[], CheckResult]) -> CheckResult:
 
 
 @contextlib.contextmanager
-def blaming_damage(run: RecordedRun) -> Iterator[None]:
+def detect_damaged_history(run: RecordedRun) -> Iterator[None]:
     """Replace an exception by DamagedError if a malformed operation in the history may have caused it."""
     try:
         yield
@@ -167,7 +169,7 @@ def blaming_damage(run: RecordedRun) -> Iterator[None]:
         raise
 
 
-def ran_out(error: BaseException) -> bool:
+def is_out_of_memory(error: BaseException) -> bool:
     """Return whether an error means that this process ran out of memory."""
     match error:
         case MemoryError():
@@ -186,7 +188,7 @@ def out_of_memory(name: str, error: BaseException) -> CheckResult:
 
 _GROUP = "acked.checkers"
 
-OF_THE_HARNESS: Mapping[str, str] = {
+HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
     preconditions.NAME: (
         "Checks that the run tested something: writes were acknowledged, and all faults took effect."
     ),
@@ -198,7 +200,7 @@ OF_THE_HARNESS: Mapping[str, str] = {
 def meaning(checker: str) -> str:
     """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
     if checker not in plugins.installed(_GROUP):  # the name may be a file, which a report must not execute
-        return OF_THE_HARNESS.get(checker, "")
+        return HARNESS_CHECK_DESCRIPTIONS.get(checker, "")
     try:
         docstring = plugins.lookup(_GROUP, checker).__doc__ or ""
     except AckedError:

@@ -15,7 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from harness.api.checker import CheckResult, Diagnosis, ExplanationStep, Finding
-from harness.history.record.result import RootCause, packed, ranges
+from harness.history.record.result import RootCause, format_ids, ranges
 from harness.text import brief, plural
 from harness.verdict import Verdict
 
@@ -25,7 +25,7 @@ STEPS = 7
 _MOST_SEVERE_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
 
-def fold(
+def group_findings(
     new: Sequence[CheckResult], checks: Sequence[CheckResult] = (), causes: Sequence[RootCause] = ()
 ) -> tuple[tuple[CheckResult, ...], tuple[RootCause, ...]]:
     """Group the findings of the `new` results, and return all results and all causes.
@@ -47,10 +47,10 @@ def fold(
     return (*checks, *stripped), tuple(sorted((*causes, *map(_cause, groups.values())), key=_severity))
 
 
-def refuse_malformed(check: CheckResult) -> None:
+def validate_findings(check: CheckResult) -> None:
     """Raise TypeError if a plugin's findings cannot be grouped and saved, before they break the whole analysis."""
     try:
-        msgspec.json.decode(msgspec.json.encode(fold([check])[1]), type=list[RootCause])
+        msgspec.json.decode(msgspec.json.encode(group_findings([check])[1]), type=list[RootCause])
         for symptom in _symptoms(0, check):  # these fields are used only in combination with other checks
             _consequences([symptom.diagnosis])
             frozenset().union(*symptom.diagnosis.through)
@@ -162,8 +162,8 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
         findings=tuple(place for each in (*roots, *followers) for place in each.findings),
         injections=tuple(dict.fromkeys(id_ for each in (root, *losses) for id_ in each.diagnosis.injections)),
         operation=next(map(int, diagnosis.operations), None),
-        operations=packed(id_ for each in roots for id_ in each.operations),
-        lost=packed(id_ for each in losses for id_ in each.operations),
+        operations=format_ids(id_ for each in roots for id_ in each.operations),
+        lost=format_ids(id_ for each in losses for id_ in each.operations),
         lost_write=next(map(int, loss.operations), None) if loss else None,
         lost_ns=loss.lost_ns if loss else None,
     )

@@ -65,7 +65,7 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
     )
 
 
-def compiled(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
+def compile_patterns(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
     """Compile the patterns. Raises UsageError for an invalid one."""
     found = []
     for pattern in patterns:
@@ -83,7 +83,7 @@ def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
 
 
 def _event_lines(path: Path) -> Iterator[str]:
-    for _, record in json_lines.read(path, node_events.ReportLine):
+    for _, record in json_lines.read(path, node_events.NodeOutputLine):
         yield LOG_CUT if record.cut else record.line
 
 

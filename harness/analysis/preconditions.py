@@ -14,7 +14,7 @@ from harness.api.checker import CheckResult, Finding, inconclusive_finding, resu
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.system import OPERATOR_WAITS
-from harness.history.record.result import Fact, FaultTally
+from harness.history.record.result import FaultTally, PreconditionResult
 from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
@@ -29,7 +29,7 @@ def check_preconditions(
     acknowledged: int,
     planned: int,
     optional: Collection[int] = (),
-    preconditions: Sequence[Fact] = (),
+    preconditions: Sequence[PreconditionResult] = (),
     generated: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
@@ -172,7 +172,11 @@ def _heal_findings(injection: Injection) -> Iterator[Finding]:
 
 
 def _label(injection: Injection) -> str:
-    return f"{injection.fault} on {', '.join(injection.aimed_at)}" if injection.aimed_at else injection.fault
+    return (
+        f"{injection.fault} on {', '.join(injection.intended_targets)}"
+        if injection.intended_targets
+        else injection.fault
+    )
 
 
 def _missed(evidence_items: Sequence[Evidence]) -> tuple[str, ...]:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness import host, plugins
 from harness.analysis import checking, grouping, preconditions, statistics, step_preconditions
-from harness.analysis.checking import blaming_damage, guarded, out_of_memory
+from harness.analysis.checking import detect_damaged_history, out_of_memory, run_catching_errors
 from harness.analysis.grouping import steps_of
 from harness.api import System, checker
 from harness.api.checker import (
@@ -45,7 +45,7 @@ READING = "reading"
 """The name of the result that is reported when the recorded run does not fit into memory."""
 
 
-def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
+def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
     """Check a recorded run and return its result.
 
     `live` is true if the caller is the run itself. Otherwise, a directory without results means that the harness
@@ -59,14 +59,14 @@ def analyse(recording: Recording, *, limits: Limits | None = None, live: bool = 
         return unchecked_result(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
     name, limits = recording.system.name, limits or Limits()
     killed = not live and not (recording.directory / RESULTS_FILE).exists()
-    with recording.blaming_scenario(), host.limit(limits.memory_limit_mb or host.available_mb()):
+    with recording.explain_setting_errors(), host.limit(limits.memory_limit_mb or host.available_mb()):
         try:
-            run = for_checkers(recording, state, limits)
+            run = build_recorded_run(recording, state, limits)
         except MemoryError:
             check = out_of_memory(READING, MemoryError("the recorded run does not fit"))
             verdict = Verdict.ERROR if state.error else check.verdict
             return with_checks(unchecked_result(scenario, state, verdict), [check])
-        with blaming_damage(run):
+        with detect_damaged_history(run):
             result = _run_checks(run, recording, killed=killed)
             return replace(
                 result, system=name, version=state.version, server=state.server, settings=state.settings
@@ -96,12 +96,12 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
 
 def with_checks(result: RunResult, new: Sequence[CheckResult]) -> RunResult:
     """Return a copy of `result` with the `new` checks added, and with its causes and verdict updated."""
-    checks, causes = grouping.fold(new, result.checks, result.causes)
+    checks, causes = grouping.group_findings(new, result.checks, result.causes)
     verdict = merge((result.verdict, *(check.verdict for check in new)))
     return replace(result, verdict=verdict, checks=checks, causes=causes)
 
 
-def for_checkers(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
+def build_recorded_run(recording: Recording, state: RunState, limits: Limits) -> RecordedRun:
     """Convert a recording into the `RecordedRun` that checkers take as input."""
     scenario, stopped_ns = recording.scenario, state.final_cut_ns or state.stopped_ns
     if stopped_ns is None:
@@ -131,7 +131,7 @@ def for_checkers(recording: Recording, state: RunState, limits: Limits) -> Recor
         stalled_primary=state.stalled_primary,
         inspections=state.inspections,
         unexpected_exits=state.unexpected_exits,
-        strangers=not assembly.is_simulator(scenario.backend),
+        external_kills_possible=not assembly.is_simulator(scenario.backend),
         sealed=state.sealed,
         shortest_timeout_s=shortest_timeout_s(recording.system),
         impossible={
@@ -163,7 +163,7 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
         each.checker: replace(each, summary=f"{until}, {each.summary}")
         if each.verdict is Verdict.FAILED
         else not_applicable(each.checker, f"{until} it proves no violation")
-        for each in checking.judge_reports(early)
+        for each in checking.run_event_checkers(early)
     }
 
 
@@ -184,14 +184,16 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         killed=killed,
     )
     checks = [precondition_check]
-    for check in checking.judge_run(
+    for check in checking.run_checkers(
         run, scenario.checkers, state.installed if state else checking.third_party()
     ):
         earlier = early.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)
     if scenario.expect:
         answered = partial(check_expectations, scenario.expect, results=tuple(checks))
-        checks.append(guarded("expectations", partial(checker.apply_undeclared_faults, answered, run)))
+        checks.append(
+            run_catching_errors("expectations", partial(checker.apply_undeclared_faults, answered, run))
+        )
     uncut = scenario.final_power_cut and not run.final_cut_ns
     if uncut and all(check.verdict is Verdict.PASSED for check in checks):
         checks[0] = inconclusive_result(preconditions.NAME, "the final power cut did not take place")

@@ -9,7 +9,7 @@ from msgspec import Struct
 from harness.api.injection import Injection
 from harness.api.workload import Workload
 from harness.history.history import History, Outcome
-from harness.history.record.result import P99_WRITES, Latency, Outage, Stretch
+from harness.history.record.result import P99_WRITES, InjectionStatistics, Latency, Outage
 from harness.history.record.run_state import RunState
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class Statistics(Struct, frozen=True, kw_only=True):
     latency: Latency
     rto: float | None
     outages: tuple[Outage, ...]
-    stretches: tuple[Stretch, ...]
+    stretches: tuple[InjectionStatistics, ...]
 
 
 def measure(
@@ -69,10 +69,10 @@ def measure(
             unanswered.append(operation.call_ns)
     called, returned = np.asarray(calls), np.asarray(returns)
 
-    def stretch(name: str, from_ns: int, until_ns: int) -> Stretch:
+    def stretch(name: str, from_ns: int, until_ns: int) -> InjectionStatistics:
         tried = np.concatenate((called, np.asarray(unanswered)))
         answered = (called >= from_ns) & (returned <= until_ns)
-        return Stretch(
+        return InjectionStatistics(
             injection=name,
             seconds=max(0, until_ns - from_ns) / 1e9,
             called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),

@@ -19,7 +19,7 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
 from harness.history.record.recording import Recording
-from harness.history.record.result import Fact
+from harness.history.record.result import PreconditionResult
 from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.text import plural
 
@@ -44,7 +44,7 @@ class Observed(Struct, frozen=True):
     samples: Sequence[StatusSample]
 
 
-def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
+def of_run(run: RecordedRun, recording: Recording) -> Iterator[PreconditionResult]:
     """Evaluate all preconditions of a recorded run, and yield the results in chronological order."""
     steps, injections = recording.steps, {each.id: each for each in run.injections if not each.compared}
     due = [
@@ -63,14 +63,16 @@ def of_run(run: RecordedRun, recording: Recording) -> Iterator[Fact]:
         writes = [op for op in run.history if op.process >= 0 and run.workload.writes(op)]
         observed = Observed(run.injections, writes, recording.statuses)
         for precondition, injection, during, until_ns in sorted(due, key=lambda each: each[-1]):
-            never = Fact(that=precondition.that, met=False, text=f"{_label(injection)} did not happen")
-            fact = establish(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
+            never = PreconditionResult(
+                that=precondition.that, met=False, text=f"{_label(injection)} did not happen"
+            )
+            fact = evaluate(precondition, injection, observed, min(until_ns, run.stopped_ns), during=during)
             yield fact if fact and injection.injected_ns is not None else never
 
 
-def establish(
+def evaluate(
     precondition: Precondition, injection: Injection, observed: Observed, until_ns: int, *, during: bool
-) -> Fact | None:
+) -> PreconditionResult | None:
     """Evaluate a precondition as of `until_ns`. Return None if it refers to a step that did not happen."""
     named = {each.name: each for each in observed.injections if each.injected_ns is not None}
     if any(name not in named for name in precondition.names):
@@ -81,10 +83,10 @@ def establish(
     if precondition.after:
         from_ns, when = origin.until_ns, f"after {_label(origin)} had ended"
     elif precondition.since or during:
-        from_ns, when = origin.struck_ns, f"after {_label(origin)} had taken effect"
+        from_ns, when = origin.effective_ns, f"after {_label(origin)} had taken effect"
     if from_ns is None:
         return None
-    nodes = named[precondition.of].aimed_at if precondition.of else ()
+    nodes = named[precondition.of].intended_targets if precondition.of else ()
     return _EVALUATORS[precondition.that](
         _Window(precondition, injection, observed, nodes, from_ns, until_ns, when)
     )
@@ -155,29 +157,29 @@ class _Window:
     def seconds(self, at_ns: int) -> float:
         return round(max(0, at_ns - self.from_ns) / 1e9, 3)
 
-    def fact(self, text: str, *, met: bool) -> Fact:
-        return Fact(that=self.precondition.that, met=met, text=text)
+    def fact(self, text: str, *, met: bool) -> PreconditionResult:
+        return PreconditionResult(that=self.precondition.that, met=met, text=text)
 
-    def counted(self, text: str, count: int) -> Fact:
+    def counted(self, text: str, count: int) -> PreconditionResult:
         met = count >= self.precondition.count
         return self.fact(
             text if met or not count else f"{text}, but the step needs {self.precondition.count}", met=met
         )
 
 
-def _acknowledged(window: _Window) -> Fact:
+def _acknowledged(window: _Window) -> PreconditionResult:
     count = len(window.acknowledged())
     return window.counted(f"{window.who} acknowledged {plural(count, 'write')} {window.when}", count)
 
 
-def _writing(window: _Window) -> Fact:
+def _writing(window: _Window) -> PreconditionResult:
     since_ns = window.until_ns - window.precondition.seconds * 1e9
     count = sum(window.end_ns(write) >= since_ns for write in window.acknowledged())
     last = f"in the last {window.precondition.seconds:g} s before {_label(window.injection)}"
     return window.counted(f"{window.who} acknowledged {plural(count, 'write')} {last}", count)
 
 
-def _successor(window: _Window) -> Fact:
+def _successor(window: _Window) -> PreconditionResult:
     count = len(window.acknowledged(elsewhere=True))
     if not count:
         waited = f"in the {window.seconds(window.until_ns):.1f} s {window.when}"
@@ -186,7 +188,7 @@ def _successor(window: _Window) -> Fact:
     return window.counted(text, count)
 
 
-def _tried(window: _Window) -> Fact:
+def _tried(window: _Window) -> PreconditionResult:
     """Check that clients kept trying to write, measured from the first write's call to the last write's end."""
     writes = [
         write
@@ -207,7 +209,7 @@ def _tried(window: _Window) -> Fact:
     if stepped_down_s is not None:
         did += f", and stepped down after {stepped_down_s:.1f} s"
     tried = f"clients tried {plural(len(writes), 'write')} for {waited_s:.1f} s"
-    return Fact(
+    return PreconditionResult(
         that=PreconditionKind.TRIED,
         met=met or len(acknowledged) >= window.precondition.count or stepped_down_s is not None,
         text=f"{tried} {window.when}; {window.who} {did}",
@@ -235,7 +237,7 @@ def _stepped_down_s(window: _Window) -> float | None:
     return window.seconds(denials[0]) if len(denials) >= STEPPED_DOWN_SAMPLES else None
 
 
-def _returned(window: _Window) -> Fact:
+def _returned(window: _Window) -> PreconditionResult:
     for each in window.observed.injections:
         wiped = each.has_effect(Effect.DISK_LOST) and each.from_ns <= window.until_ns
         if wiped and set(each.targets).intersection(window.nodes):
@@ -245,7 +247,7 @@ def _returned(window: _Window) -> Fact:
     return window.counted(text, count)
 
 
-def _ran(window: _Window) -> Fact:
+def _ran(window: _Window) -> PreconditionResult:
     """Check that a server ran long enough, measured from its first answer, when its timeouts must have begun."""
     wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
     if not window.answers:
@@ -255,7 +257,7 @@ def _ran(window: _Window) -> Fact:
     return window.fact(f"{window.who} answered for {window.up_s():.1f} s {window.when}", met=met)
 
 
-def _caught_up(window: _Window) -> Fact:
+def _caught_up(window: _Window) -> PreconditionResult:
     """Check that a replica caught up, which means that it has everything the primary had at the window's start."""
     met = any(
         each.role in (Role.PRIMARY, Role.REPLICA)
@@ -266,7 +268,7 @@ def _caught_up(window: _Window) -> Fact:
     return window.fact(f"{window.who} {'caught' if met else 'did not catch'} up {window.when}", met=met)
 
 
-def _rebuilding(window: _Window) -> Fact:
+def _rebuilding(window: _Window) -> PreconditionResult:
     """Check that a node is still copying data. No answer also counts, since many servers are silent meanwhile."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
@@ -278,18 +280,18 @@ def _rebuilding(window: _Window) -> Fact:
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 
 
-def _took_effect(window: _Window) -> Fact:
+def _took_effect(window: _Window) -> PreconditionResult:
     injection = window.injection
     affected = injection.targets if injection.injection_proven else ()
-    if missed := ", ".join(node for node in injection.aimed_at if node not in affected):
+    if missed := ", ".join(node for node in injection.intended_targets if node not in affected):
         text = f"nothing shows that the {injection.fault} affected the server on {missed}"
         return window.fact(text, met=False)
     text = f"the {injection.fault} affected the {'servers' if affected[1:] else 'server'} on {', '.join(affected)}"
     return window.counted(text, len(affected))
 
 
-def _needed_room(window: _Window) -> Fact:
-    nodes, count = ", ".join(window.injection.aimed_at), len(window.acknowledged())
+def _needed_room(window: _Window) -> PreconditionResult:
+    nodes, count = ", ".join(window.injection.intended_targets), len(window.acknowledged())
     if window.injection.idle and count >= window.precondition.count:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
         return replace(window.fact(text, met=False), applies=False)
@@ -301,10 +303,10 @@ def _needed_room(window: _Window) -> Fact:
 def _label(injection: Injection) -> str:
     if injection.has_effect(Effect.SWITCHED_OVER):
         return f"the switchover to {', '.join(injection.targets)}"
-    return f"the {injection.fault} of {', '.join(injection.aimed_at)}".removesuffix(" of ")
+    return f"the {injection.fault} of {', '.join(injection.intended_targets)}".removesuffix(" of ")
 
 
-_EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
+_EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], PreconditionResult]] = {
     PreconditionKind.ACKNOWLEDGED: _acknowledged,
     PreconditionKind.WRITING: _writing,
     PreconditionKind.TRIED: _tried,
@@ -313,6 +315,6 @@ _EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], Fact]] = {
     PreconditionKind.RAN: _ran,
     PreconditionKind.CAUGHT_UP: _caught_up,
     PreconditionKind.REBUILDING: _rebuilding,
-    PreconditionKind.STRUCK: _took_effect,
+    PreconditionKind.TOOK_EFFECT: _took_effect,
     PreconditionKind.NEEDED_ROOM: _needed_room,
 }

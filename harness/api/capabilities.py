@@ -173,13 +173,13 @@ class FaultyDisk(Protocol):
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a fault under the name `key`. Several faults can be active at once."""
 
-    async def mend_disk(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         """End the fault of `key`. Return True unless another key has the same fault. Safe to call twice.
 
         A one-time fault that has not taken effect yet is canceled. Damage that was already done remains.
         """
 
-    async def disk_bites(self) -> Mapping[DiskFault, int]:
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         """Return how often each fault has affected the system. Probes do not count."""
 
     async def probe_disk(self) -> DiskProbe:
@@ -222,7 +222,7 @@ class RepairableDisk(Protocol):
 
 
 @runtime_checkable
-class CountsUse(Protocol):
+class CountsDiskUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 
     async def disk_use(self, fault: DiskFault) -> int:
@@ -260,7 +260,7 @@ class Switch(Protocol):
     async def cut(self, key: str, links: Collection[Link]) -> None:
         """Drop all packets on `links`, of every protocol, under the name `key`. The links of all keys add up."""
 
-    async def mend(self, key: str) -> None:
+    async def restore_links(self, key: str) -> None:
         """Undo the `cut` of `key`. Links that another key has cut remain blocked."""
 
     async def dropped(self) -> Mapping[Link, int]:

@@ -25,7 +25,7 @@ from harness.api.observer import StatusSample
 from harness.api.system import Inspection
 from harness.api.workload import Workload
 from harness.errors import SettingError
-from harness.history.history import History, Whole
+from harness.history.history import History, Int64
 from harness.plugins import Plugin
 from harness.verdict import NOT_APPLICABLE, Verdict, merge
 
@@ -33,7 +33,7 @@ from harness.verdict import NOT_APPLICABLE, Verdict, merge
 class ExplanationStep(Struct, frozen=True):
     """One step in the short explanation of a finding."""
 
-    at_ns: Whole | None
+    at_ns: Int64 | None
     """The time of the step. None if the step has no time, or if `text` includes the time."""
     text: str
     kind: str = ""
@@ -145,7 +145,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """The largest difference between the clocks of two nodes or clients."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     """The system's processes that exited although no fault ended them."""
-    strangers: bool = True
+    external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False
     """Only the nodes and the faults can have written to the disks."""
@@ -248,7 +248,7 @@ class Checker(Plugin):
     name: str
     """The checker's name in results."""
 
-    judges_reports: bool = False
+    needs_only_events: bool = False
     """For built-in checkers: the checker needs only node events, and no data from the end of the run."""
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
@@ -320,7 +320,7 @@ def why(run: RecordedRun) -> str | None:
     return f"no effects are declared for {', '.join(names)}, which may have done anything" if names else None
 
 
-def at_worst(run: RecordedRun) -> RecordedRun:
+def assume_all_effects(run: RecordedRun) -> RecordedRun:
     """Return the run with every effect given to the faults that declare none. No targets means all nodes."""
     silent = _undeclared(run)
     return replace(
@@ -339,7 +339,7 @@ def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: Re
     result, reason = check(run), why(run)
     if reason is None or result.verdict is not Verdict.FAILED:
         return result
-    worst_case = check(at_worst(run))
+    worst_case = check(assume_all_effects(run))
     confirmed = {finding.title for finding in worst_case.findings if finding.verdict is Verdict.FAILED}
     findings = tuple(_downgrade_unconfirmed(finding, confirmed, reason) for finding in result.findings)
     verdict = merge((Verdict.INCONCLUSIVE, *(finding.verdict for finding in findings)))

@@ -267,12 +267,12 @@ class Contract(Struct, frozen=True, kw_only=True):
         return "; ".join(needs)
 
     def elects(
-        self, members: Collection[str], *, doubtful: Collection[str] = (), last: str | None = None
+        self, members: Collection[str], *, after_power_cut: Collection[str] = (), last: str | None = None
     ) -> bool:
         """Return whether these members, whose disks are intact, can elect a primary.
 
-        A member may be a witness. The nodes in `doubtful` may have lost unflushed entries in a power cut. `last`
-        is the most recent primary, which has every entry.
+        A member may be a witness. The nodes in `after_power_cut` may have lost unflushed entries in a power cut.
+        `last` is the most recent primary, which has every entry.
         """
         if len(members) < self._majority:
             return False
@@ -280,10 +280,10 @@ class Contract(Struct, frozen=True, kw_only=True):
         if self.mode in (Mode.SYNC, Mode.HYBRID):
             return not logs.isdisjoint(self.copies.required_nodes)
         if self.mode is Mode.SEMI_SYNC_MEMORY:
-            return last in members or len(logs.difference(doubtful)) >= self._logs
+            return last in members or len(logs.difference(after_power_cut)) >= self._logs
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
-    def meets_holders(self, logs: Collection[str]) -> bool:
+    def cover_all_writes(self, logs: Collection[str]) -> bool:
         """Return whether these replicas' logs together contain every write that had to be replicated."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)

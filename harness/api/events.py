@@ -12,7 +12,7 @@ import enum
 
 from msgspec import Struct
 
-from harness.history.history import Whole
+from harness.history.history import Int64
 
 
 class Medium(enum.StrEnum):
@@ -34,27 +34,27 @@ class NodeEvent(Struct, frozen=True, kw_only=True, gc=False, tag=True, tag_field
     """The base class of all node events."""
 
     node: str
-    at_ns: Whole
+    at_ns: Int64
 
 
 class Stored(NodeEvent, frozen=True, kw_only=True):
     """Entries `first` to `last` (offsets, inclusive) of `epoch` are now on this node's `medium`."""
 
-    epoch: Whole
-    first: Whole
-    last: Whole
+    epoch: Int64
+    first: Int64
+    last: Int64
     medium: Medium
 
 
 class Elected(NodeEvent, frozen=True, kw_only=True):
     """The node became primary of `epoch`."""
 
-    epoch: Whole
+    epoch: Int64
     cause: Cause
     heard: tuple[str, ...]
     """The nodes whose logs the election compared, including this node."""
-    log_epoch: Whole
-    log_offset: Whole
+    log_epoch: Int64
+    log_offset: Int64
     """The node's log ended at (`log_epoch`, `log_offset`). Later entries of older epochs will be truncated."""
     gave_up_on: str | None = None
     """The old primary, if the election gave up on it although no other node was sure to have every write."""
@@ -63,14 +63,14 @@ class Elected(NodeEvent, frozen=True, kw_only=True):
 class SteppedDown(NodeEvent, frozen=True, kw_only=True):
     """The node ceased to be primary of `epoch`."""
 
-    epoch: Whole
+    epoch: Int64
     reason: str
 
 
 class Waiting(NodeEvent, frozen=True, kw_only=True):
     """The node knows of no primary and may not become primary yet. `reason` describes what it is waiting for."""
 
-    epoch: Whole
+    epoch: Int64
     reason: str
 
 
@@ -81,10 +81,10 @@ class Truncated(NodeEvent, frozen=True, kw_only=True):
     by a snapshot that lacks these entries.
     """
 
-    epoch: Whole
-    first: Whole
-    last: Whole
-    follows: Whole | None = None
+    epoch: Int64
+    first: Int64
+    last: Int64
+    follows: Int64 | None = None
     by_snapshot: bool = False
 
 
@@ -95,28 +95,28 @@ class Started(NodeEvent, frozen=True, kw_only=True):
     """
 
     identity: str
-    log_epoch: Whole
-    log_offset: Whole
-    applied: Whole
+    log_epoch: Int64
+    log_offset: Int64
+    applied: Int64
 
 
 class Applied(NodeEvent, frozen=True, kw_only=True):
     """The node's readable state now includes all entries up to `offset`."""
 
-    offset: Whole
+    offset: Int64
 
 
 class Degraded(NodeEvent, frozen=True, kw_only=True):
     """The primary continues with fewer copies. New acknowledged writes are only on the nodes `in_sync`."""
 
-    epoch: Whole
+    epoch: Int64
     in_sync: tuple[str, ...]
 
 
 class Restored(NodeEvent, frozen=True, kw_only=True):
     """The primary is no longer degraded, and requires the full number of copies again."""
 
-    epoch: Whole
+    epoch: Int64
 
 
 class Damaged(NodeEvent, frozen=True, kw_only=True):

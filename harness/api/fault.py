@@ -82,7 +82,7 @@ class Fault(Plugin):
     `inject` may update the effects to match what actually happened.
     """
 
-    untold: Collection[str] = ("seed", "within_s")
+    internal_options: Collection[str] = ("seed", "within_s")
     """The options that affect only how Acked injects the fault. Explanations omit them."""
 
     in_fuzzing: FuzzSpec | None = None

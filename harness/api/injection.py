@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from harness.history.history import Whole
+from harness.history.history import Int64
 
 
 class Effect(enum.StrEnum):
@@ -58,7 +58,7 @@ class Effect(enum.StrEnum):
 DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
 """After these effects, no data on the disk is reliable."""
 
-UNSOUND_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
+UNRELIABLE_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
 
 
@@ -68,7 +68,7 @@ class Stall(Struct, frozen=True, kw_only=True):
     `caveat` is a sentence that describes what else was delayed. It is empty if only flushes were stalled.
     """
 
-    for_ns: Whole
+    for_ns: Int64
     caveat: str = ""
 
 
@@ -122,10 +122,10 @@ class Injection(Struct, frozen=True, kw_only=True):
     detail: str = ""
     effects: tuple[Effect, ...] | None = None
     """None if the fault declares no effects, and so may have done anything."""
-    from_ns: Whole
-    injected_ns: Whole | None = None
-    healing_ns: Whole | None = None
-    until_ns: Whole | None = None
+    from_ns: Int64
+    injected_ns: Int64 | None = None
+    healing_ns: Int64 | None = None
+    until_ns: Int64 | None = None
     injected: tuple[Evidence, ...] = ()
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
@@ -147,13 +147,13 @@ class Injection(Struct, frozen=True, kw_only=True):
         }
 
     @property
-    def struck_ns(self) -> int | None:
+    def effective_ns(self) -> int | None:
         """When the harness began to collect evidence of the injection, or None if `inject` has not finished."""
         observed_ms = max((evidence.observed_ms for evidence in self.injected), default=0)
         return None if self.injected_ns is None else self.injected_ns - observed_ms * 1_000_000
 
     @property
-    def aimed_at(self) -> tuple[str, ...]:
+    def intended_targets(self) -> tuple[str, ...]:
         """All nodes that the fault was meant to affect."""
         return (*self.targets, *self.spared)
 
@@ -177,7 +177,7 @@ class Injection(Struct, frozen=True, kw_only=True):
         return bool(self.healed) and all(evidence.shown for evidence in self.healed)
 
 
-def only_planned_work(injections: Iterable[Injection]) -> bool:
+def only_maintenance(injections: Iterable[Injection]) -> bool:
     """Return whether the faults were only maintenance: clean shutdowns or switchovers, possibly with slowdowns."""
     acted = [each for each in injections if not each.idle and each.effects != (Effect.SLOWED,)]
     return bool(acted) and all(each.has_effect(Effect.SHUT_DOWN, Effect.SWITCHED_OVER) for each in acted)

@@ -116,7 +116,7 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     ports: Mapping[str, int] = {}
     """The system's TCP ports, by name. If the machines share their network with other servers, `up` and
     `Machine.start` must raise NodeError when another server listens on one of these ports."""
-    on_stranger: Callable[[str], None] | None = None
+    on_port_conflict: Callable[[str], None] | None = None
     """Receives the message of that NodeError if another server begins to listen on one of the ports later."""
     on_line: OnMachineLine | None = None
     """Receives the standard output of all supervised processes, which is then not written to the logs."""
@@ -125,7 +125,7 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     """Receives periodic samples from machines that have their own clocks."""
 
 
-class Completed(Struct, frozen=True, kw_only=True):
+class CommandResult(Struct, frozen=True, kw_only=True):
     """The exit status and the output of a command that has finished."""
 
     returncode: int
@@ -178,7 +178,7 @@ class Machine(Protocol):
         stdin: bytes = b"",
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
-    ) -> Completed:
+    ) -> CommandResult:
         """Run a command to completion. Raises NodeError if the command cannot start or times out."""
 
     @abstractmethod
@@ -240,7 +240,7 @@ class UserDirectories(Protocol):
         """
 
 
-class Elsewhere(Struct, frozen=True):
+class MissingCapability(Struct, frozen=True):
     """Explains `why` this backend lacks a capability, and names the `backends` that have it."""
 
     why: str
@@ -269,7 +269,7 @@ class Cluster(Protocol):
         """Return the machines by name, in order (n1, n2, …)."""
 
     @property
-    def missing(self) -> Mapping[str, str | Elsewhere]:
+    def missing(self) -> Mapping[str, str | MissingCapability]:
         """The reason and the fix for each missing capability, by the name of its protocol.
 
         A capability listed here is unavailable even if `isinstance` is true. Entries may be added during `up`.
@@ -302,7 +302,7 @@ class OwnFiles(Protocol):
 
 
 @runtime_checkable
-class Watched(Protocol):
+class DetectsUnreachableMachines(Protocol):
     """A cluster that notices when a machine becomes permanently unreachable without a fault."""
 
     async def lost(self) -> str:
@@ -310,7 +310,7 @@ class Watched(Protocol):
 
 
 @runtime_checkable
-class OwnTime(Protocol):
+class HasSimulatedTime(Protocol):
     """A cluster that runs in simulated time. Process output arrives without delay."""
 
     @property

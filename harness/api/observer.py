@@ -4,13 +4,13 @@ from msgspec import Struct
 
 from harness.api.injection import Injection
 from harness.api.system import Role
-from harness.history.history import Clock, Operation, Whole
+from harness.history.history import Clock, Int64, Operation
 
 
 class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The status that a node reported at `at_ns` nanoseconds since the history's origin."""
 
-    at_ns: Whole
+    at_ns: Int64
     node: str
     role: Role | None
     """None if the node did not answer."""

@@ -4,7 +4,7 @@ A fault takes part through two optional class attributes:
 
     class Crash(Fault):
         in_fuzzing = FuzzSpec()
-        in_matrix = Column(variants=aimed_at("primary", "all"))
+        in_matrix = Column(variants=variants_for("primary", "all"))
 
 A fault without these attributes is injected only if a scenario names it. Its `needs` determine the backends on
 which fuzzing generates it. A third-party fault is generated only if `--fault` names it, so that installing a
@@ -78,7 +78,7 @@ class Setup(Struct, frozen=True, kw_only=True):
     operation_timeout_s: float = 1.0
 
 
-class Wanted(Struct, frozen=True, kw_only=True):
+class SetupConstraints(Struct, frozen=True, kw_only=True):
     """The constraints that the `Setup` for one seed must satisfy. A field that is None may be chosen freely."""
 
     seed: int
@@ -100,7 +100,7 @@ class Variant(Struct, frozen=True, kw_only=True):
     options: Mapping[str, Any] = {}
 
 
-def aimed_at(*targets: str) -> tuple[Variant, ...]:
+def variants_for(*targets: str) -> tuple[Variant, ...]:
     """Return a variant without options for each target."""
     return tuple(Variant(label=target, target=target) for target in targets)
 
@@ -108,12 +108,12 @@ def aimed_at(*targets: str) -> tuple[Variant, ...]:
 class Column(Struct, frozen=True, kw_only=True):
     """How `acked verify --fault` injects a fault by itself. Each variant gets a test case."""
 
-    variants: tuple[Variant, ...] = aimed_at("primary", "replica", "holder")
+    variants: tuple[Variant, ...] = variants_for("primary", "replica", "holder")
     seeded: bool = False
     """The fault has the option `seed`, and each test case generates a value for it."""
 
 
-class OwnFaultScenario(Struct, frozen=True, kw_only=True):
+class CustomFaultScenario(Struct, frozen=True, kw_only=True):
     """A fault scenario that an adapter adds to the matrix. It destroys the primary and promotes a replica."""
 
     what: str
@@ -126,7 +126,7 @@ class OwnFaultScenario(Struct, frozen=True, kw_only=True):
     """Faults, by name, that begin right after the primary is destroyed and are healed before the promotion."""
 
 
-class Control(Struct, frozen=True):
+class KnownBadConfiguration(Struct, frozen=True):
     """A known-bad configuration: a mode that must lose acknowledged writes in `fault_scenario`, with any settings.
 
     If the mode loses no writes, the faults were too weak to test anything, so no other mode passes the scenario.

@@ -361,7 +361,7 @@ class ReplicaGroup:
             await asyncio.sleep(2 * _POLL_S)
 
     def _safe_choice(self, positions: Mapping[str, int]) -> str | None:
-        if not self._contract.meets_holders(tuple(filter(self.caught_up, positions))):
+        if not self._contract.cover_all_writes(tuple(filter(self.caught_up, positions))):
             return None
         return max(positions, key=positions.__getitem__)
 

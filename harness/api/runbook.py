@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
-from harness.api.injection import UNSOUND_DISK, Effect, Injection
+from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
 
 STEPS = (
     "wait for as long as the scenario gives the cluster to recover",
@@ -26,7 +26,7 @@ PROMOTE = "promote"
 POWER_CUT = "power-cut"
 """The fault name of a scenario's `final_power_cut`."""
 
-RUINS = (Effect.DISK_LOST, *UNSOUND_DISK)
+DESTROYS_DATA = (Effect.DISK_LOST, *UNRELIABLE_DISK)
 """The effects that may destroy all of a node's data."""
 
 
@@ -43,14 +43,14 @@ def reason(
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator can promote a node"
-    failed = struck(injections, (*RUINS, Effect.DISK_FAILED))
+    failed = affected_nodes(injections, (*DESTROYS_DATA, Effect.DISK_FAILED))
     if contract.copies.quorum_shrinks and any(injection.compared for injection in injections):
         return "no member had a quorum"
-    if contract.copies.quorum_shrinks and (unable := struck(injections, (Effect.DISK_FAILED,))):
+    if contract.copies.quorum_shrinks and (unable := affected_nodes(injections, (Effect.DISK_FAILED,))):
         return f"the disk of {', '.join(unable)} failed, and a member that cannot apply a write leaves the cluster"
     if contract.copies.resync_invalidates_copy and failed and set(counted).isdisjoint(contract.nodes):
         return f"faults affected the disk of {', '.join(failed)}, and no node is sure to have a complete copy"
-    gone = tuple(node for node in struck(injections, RUINS) if node not in counted)
+    gone = tuple(node for node in affected_nodes(injections, DESTROYS_DATA) if node not in counted)
     if not gone:
         return None
     left = set(contract.nodes).difference(gone).union(counted)
@@ -59,8 +59,8 @@ def reason(
     if contract.failover.refuses_lagging_replicas:
         return f"faults affected the disk of {', '.join(gone)}, and the other nodes may lag too far to be promoted"
     if contract.elects(left, last=(last := _last_primary(events))):
-        powerless = left.intersection(struck(injections, (Effect.MEMORY_LOST,))).difference(counted)
-        if contract.elects(left, last=last, doubtful=powerless):
+        powerless = left.intersection(affected_nodes(injections, (Effect.MEMORY_LOST,))).difference(counted)
+        if contract.elects(left, last=last, after_power_cut=powerless):
             return None
         return (
             f"faults affected the disk of {', '.join(gone)} and the power of {', '.join(sorted(powerless))}: "
@@ -69,7 +69,7 @@ def reason(
     return f"too few members are sure to have kept their data: faults affected the disk of {', '.join(gone)}"
 
 
-def struck(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:
+def affected_nodes(injections: Iterable[Injection], effects: Iterable[Effect]) -> tuple[str, ...]:
     """Return the targets of all faults that had one of these effects."""
     return tuple(
         sorted(

@@ -23,7 +23,7 @@ from harness.api.events import NodeEvent
 from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
-from harness.api.planning import Bug, Control, OwnFaultScenario, Setup, Wanted
+from harness.api.planning import Bug, CustomFaultScenario, KnownBadConfiguration, Setup, SetupConstraints
 from harness.errors import NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
 from harness.randomness import Draws
@@ -370,10 +370,10 @@ class System(Plugin):
 
     # Used by `acked verify` and `acked fuzz`. Set these on the class.
 
-    fault_scenarios: Mapping[str, OwnFaultScenario] = {}
+    fault_scenarios: Mapping[str, CustomFaultScenario] = {}
     """Additional fault scenarios for the matrix, by name. They cannot replace built-in scenarios."""
 
-    controls: Sequence[Control] = ()
+    known_bad_configurations: Sequence[KnownBadConfiguration] = ()
     """Known-bad configurations: modes that must lose writes in a scenario before any other mode can pass it."""
 
     examples: Path | None = None
@@ -395,7 +395,7 @@ class System(Plugin):
     """
 
     @staticmethod
-    def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
+    def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
         """Generate the settings and the workload of one fuzzing scenario. Without this, only the faults vary."""
         raise NotImplementedError
 

@@ -27,7 +27,7 @@ from harness.history import json_lines
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
-from harness.history.record.summary import RunSummary, summarise
+from harness.history.record.summary import RunSummary, summarize
 from harness.report import run_page
 from harness.run.interrupts import Interrupted, Interrupts, unless
 from harness.run.readiness import CATCH_UP_S
@@ -79,19 +79,19 @@ class Attempts:
         simulated, hung = assembly.is_simulator(scenario.backend), False
         try:
             if why := scenario.does_not_apply or planned.skipped:
-                summary = summarise(unchecked_result(scenario, skipped=why), directory=None)
+                summary = summarize(unchecked_result(scenario, skipped=why), directory=None)
             elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
                 reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
                 summary, features, digest = reply.summary, reply.features, reply.digest
             else:
                 result, hung = await self._in_process(scenario, directory, limit_s, left_s)
-                summary = summarise(result, directory=None)
+                summary = summarize(result, directory=None)
                 if result.checks and planned.purpose is Purpose.FUZZING:
                     features = await asyncio.to_thread(simulation.features_of, Recording(directory, scenario))
                 if result.checks and simulated:
                     digest = simulation.digest(directory)
         except (AckedError, OSError) as error:
-            summary = summarise(unchecked_result(scenario, error=str(error)), directory=None)
+            summary = summarize(unchecked_result(scenario, error=str(error)), directory=None)
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
             await asyncio.to_thread(_revise_reports, directory, entry.summary)
@@ -136,7 +136,7 @@ class Attempts:
             if hung := isinstance(error, TimeoutError) and limit_s <= left_s:
                 failure = _hung(request.limit_s)
         result = unchecked_result(request.scenario, error=failure, interrupted=failure is None)
-        return SimulationReply(summary=summarise(result, directory=None)), hung
+        return SimulationReply(summary=summarize(result, directory=None)), hung
 
     async def _in_process(
         self, scenario: Scenario, directory: Path, limit_s: float, left_s: float
@@ -176,13 +176,13 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
             directory=f"{TEST_CASES}/{directory.name}" if directory.is_dir() else None,
         ),
     )
-    return known_bad.heed_own(planned.annotate(entry))
+    return known_bad.check_known_bad_run(planned.annotate(entry))
 
 
 def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
     """Return the journal entry for a run that saved its results just before the batch was killed, or None."""
     with contextlib.suppress(DamagedError):
-        summary = summarise(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
+        summary = summarize(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
         entry = entry_of(planned, summary, directory, summary.seconds)
         features = simulation.features_of(Recording(directory, planned.scenario)) if entry.generated else ()
         return replace(entry, features=features)

@@ -110,7 +110,7 @@ def _answer(
 ) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
     try:
-        with plugins.blame(f"the backend {name}"):
+        with plugins.translate_errors(f"the backend {name}"):
             trial = _MachineTrial(name, directory, start=start)
             trial.backend.enter()
             own_loop = plugins.implements(trial.backend, Backend.new_event_loop)
@@ -174,13 +174,13 @@ class _MachineTrial:
             reasons = (
                 cluster.missing.get(each.__name__, f"the fault needs {capabilities.describe(each)}")
                 for each in subject
-                if not capabilities.offered(each, cluster, None)
+                if not capabilities.is_supported(each, cluster, None)
             )
             return next(map(str, reasons), None)
         system = assembly.system(subject)
         plan = [(step, assembly.fault(step, system)) for step in subject.faults]
-        feasible = capabilities.feasible(plan, cluster=cluster, system=system)
-        return capabilities.lacking(feasible, cluster=cluster, system=system)
+        apply_fallbacks = capabilities.apply_fallbacks(plan, cluster=cluster, system=system)
+        return capabilities.lacking(apply_fallbacks, cluster=cluster, system=system)
 
     async def _start(self, scenario: Scenario | None) -> str | None:
         """Start the machines and set up the system. Return an error message, or None on success."""
@@ -192,7 +192,7 @@ class _MachineTrial:
                 if scenario:
                     system = assembly.system(scenario)
                     afterwards.push_async_callback(system.disconnect)
-                    with plugins.blame(scenario.system):
+                    with plugins.translate_errors(scenario.system):
                         await set_up(system, cluster)
         except AckedError as error:
             return str(error)

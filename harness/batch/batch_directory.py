@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from harness import files
 from harness.batch import known_bad
 from harness.batch.fingerprint import Fingerprints
-from harness.batch.records import Batch, BatchRecord, JournalEntry, Shortest
+from harness.batch.records import Batch, BatchRecord, JournalEntry, ShrunkScenario
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record import run_directory
@@ -63,7 +63,9 @@ def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> BatchRecord:
     """Return the record for a new batch. The batch can be resumed only by a suite with the same `identity`."""
-    harness = metadata.version("acked") + (f" at {commit}" if (commit := run_directory.of_acked()) else "")
+    harness = metadata.version("acked") + (
+        f" at {commit}" if (commit := run_directory.acked_commit()) else ""
+    )
     return BatchRecord(
         command=command,
         digest=hashlib.sha256(msgspec.json.encode((command, identity, harness))).hexdigest()[:16],
@@ -119,10 +121,10 @@ def read(directory: Path) -> Batch:
         directory=directory,
         record=record,
         runs=tuple(sorted(runs, key=lambda run: run.started)),
-        shortest=tuple(_records(directory, f"{SHORTEST}/*.json", Shortest, damaged)),
+        shortest=tuple(_records(directory, f"{SHORTEST}/*.json", ShrunkScenario, damaged)),
         damaged=tuple(damaged),
     )
-    return known_bad.heed(
+    return known_bad.apply_known_bad_results(
         batch,
         {
             test_case.name: (test_case.scenario, test_case.system, test_case.backend)
@@ -162,10 +164,10 @@ def shortest_run(test_case: str, key: str) -> Path:
     return Path(SHORTEST, f"{shortest_file(test_case, key).stem}-run")
 
 
-def save_shortest(directory: Path, shortest: Shortest, scenario: str) -> None:
+def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> None:
     """Save a shrunk scenario and its record, unless a shorter one was saved before the batch was resumed."""
     path = directory / shortest_file(shortest.test_case, shortest.key)
-    for old in _records(path.parent, f"{path.stem}.json", Shortest, []):
+    for old in _records(path.parent, f"{path.stem}.json", ShrunkScenario, []):
         if old.size < shortest.size:
             files.write_json(path.with_suffix(".json"), replace(old, complete=shortest.complete))
             return

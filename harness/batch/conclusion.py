@@ -20,11 +20,11 @@ from harness.batch.records import (
     NIGHTLY,
     Batch,
     JournalEntry,
-    Shortest,
-    excuse,
+    ShrunkScenario,
+    causes_except_known,
+    known_finding_for,
     loses,
     state_of,
-    unexcused,
     violations,
 )
 from harness.files import Manifest
@@ -35,7 +35,7 @@ from harness.history.record.batch_result import (
     TestCaseResult,
     TestCaseState,
 )
-from harness.history.record.result import RootCause, gravest_title
+from harness.history.record.result import RootCause, first_cause_title
 from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.summary import RunSummary
 from harness.report import confidence, overview
@@ -67,7 +67,9 @@ def conclude_batch(
     return BatchResult(
         command=record.command,
         verdict=merge(verdicts),
-        headline="; ".join((overview.describe_passes(test_cases), *overview.troubles(test_cases), *gaps[:1])),
+        headline="; ".join(
+            (overview.describe_passes(test_cases), *overview.describe_problems(test_cases), *gaps[:1])
+        ),
         about=f"{about}, Acked {record.harness}",
         interrupted=batch.interrupted,
         allow_skipped=record.allow_skipped,
@@ -79,7 +81,7 @@ def conclude_batch(
         damaged=bool(batch.damaged or batch.failure),
         warnings=tuple(_warnings(batch.runs)),
         confidence=confidence.by_mode(
-            [run.summary for run in batch.runs if run.summary.applies and not run.provoked]
+            [run.summary for run in batch.runs if run.summary.applies and not run.expects_violation]
         ),
         directory=str(batch.directory),
     )
@@ -99,9 +101,9 @@ def conclude_test_case(
     example = hide_known(first, known)
     headline, why = overview.headline(example), overview.why(example)
     if state is TestCaseState.KNOWN:
-        entries = (excuse(first, cause.key, known) for cause in violations(first))
+        entries = (known_finding_for(first, cause.key, known) for cause in violations(first))
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
-    elif first.provoked and example.verdict is not Verdict.ERROR and not example.skipped:
+    elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
         missed, why = f"not found in {plural(len(runs), 'run')}", ""
         headline = f"found as intended: {headline}" if state is TestCaseState.PASSING else missed
     return TestCaseResult(
@@ -119,10 +121,12 @@ def conclude_test_case(
 
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
     """Return the summary of a run, leaving out known findings if they would hide another problem."""
-    summary, rest, verdict = run.summary, unexcused(run, known), state_of([run], known).verdict
+    summary, rest, verdict = run.summary, causes_except_known(run, known), state_of([run], known).verdict
     if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
         return summary
-    headline = summary.error if summary.error and verdict is Verdict.ERROR else gravest_title(verdict, rest)
+    headline = (
+        summary.error if summary.error and verdict is Verdict.ERROR else first_cause_title(verdict, rest)
+    )
     return replace(summary, verdict=verdict, headline=headline, causes=tuple(rest))
 
 
@@ -145,7 +149,7 @@ def describe_finding(
     )
 
 
-def describe_shortest(shortest: Shortest, directory: Path, home: str = "") -> Counterexample:
+def describe_shortest(shortest: ShrunkScenario, directory: Path, home: str = "") -> Counterexample:
     """Describe a shrunk scenario. `home` is the batch that contains it, as a path relative to `directory`."""
     run = home / batch_directory.shortest_run(shortest.test_case, shortest.key)
     return Counterexample(
@@ -159,7 +163,7 @@ def describe_shortest(shortest: Shortest, directory: Path, home: str = "") -> Co
     )
 
 
-def nothing_asked(
+def gaps_if_nothing_tested(
     fault_scenarios: Mapping[str, str | None], test_cases: Sequence[TestCaseResult]
 ) -> list[str]:
     """Return a gap if the test cases tested nothing.

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness.batch import batch_directory, retention, shrinker
 from harness.batch.attempts import Attempts
-from harness.batch.records import Batch, JournalEntry, Shortest, failed_causes
+from harness.batch.records import Batch, JournalEntry, ShrunkScenario, failed_causes
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.files import Manifest, Scratch
 from harness.scenario import assembly, scenario_file
@@ -29,7 +29,7 @@ REPEATS = 5
 """On real machines, shrinking uses at most `REAL_TRIES` runs. The result is then run `REPEATS` more times."""
 
 
-class ShrinkOrder(Struct, frozen=True, kw_only=True):
+class ShrinkRequest(Struct, frozen=True, kw_only=True):
     """A request to shrink the `scenario` that produced the finding `key`. `batch` is the batch's directory."""
 
     batch: Path
@@ -59,7 +59,7 @@ class ShrinkQueue:
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
         self._seen = {*shrunk, *((each.system, each.key) for each in batch.shortest if each.complete)}
-        self.orders: list[ShrinkOrder] = []
+        self.orders: list[ShrinkRequest] = []
 
     def new_keys(self, planned: PlannedRun, entry: JournalEntry) -> list[str]:
         """Return the keys of the findings that this run is the first to show."""
@@ -73,7 +73,7 @@ class ShrinkQueue:
         subject = planned.subject or planned.scenario.system
         for key in self.new_keys(planned, entry):
             self._seen.add((subject, key))
-            order = ShrinkOrder(
+            order = ShrinkRequest(
                 batch=self._directory,
                 test_case=planned.test_case,
                 subject=subject,
@@ -84,10 +84,10 @@ class ShrinkQueue:
             self.orders.append(order)
 
 
-def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Shortest:
+def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> ShrunkScenario:
     """Return the record of a scenario that shows the finding `key`."""
     calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
-    return Shortest(
+    return ShrunkScenario(
         key=key,
         system=system,
         test_case=test_case,
@@ -101,8 +101,8 @@ def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Sh
 class _Trials:
     """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
 
-    def __init__(self, order: ShrinkOrder, maker: Attempts, scratch: Path, end_s: float) -> None:
-        self._order, self._maker, self._scratch, self._end_s = order, maker, scratch, end_s
+    def __init__(self, order: ShrinkRequest, maker: Attempts, scratch: Path, end_s: float) -> None:
+        self._order, self._executor, self._scratch, self._end_s = order, maker, scratch, end_s
         self._began_s, self._run_s = time.monotonic(), 0.0
         self._cut_short = False
         self._home = order.batch / batch_directory.shortest_run(order.test_case, order.key)
@@ -131,7 +131,7 @@ class _Trials:
             repeated += shown
             self._order.save(best, complete=complete, repeated=repeated, repeats=repeats)
 
-    def may_go_on(self) -> bool:
+    def has_time_left(self) -> bool:
         """Return whether there is time for another run. Up to half of the time is reserved for the repeats."""
         reserve_s = min(REPEATS * self._run_s, (self._end_s - self._began_s) / 2)
         self._cut_short |= self._left_s() <= reserve_s
@@ -145,11 +145,11 @@ class _Trials:
 
     async def record(self, scenario: Scenario) -> Path:
         """Simulate a scenario, and return the directory of its recording."""
-        await self._maker.record(scenario, directory := self._scratch / "recording", self._left_s())
+        await self._executor.record(scenario, directory := self._scratch / "recording", self._left_s())
         return directory
 
     def _left_s(self) -> float:
-        return 0.0 if self._maker.interrupts.stop.is_set() else self._end_s - time.monotonic()
+        return 0.0 if self._executor.interrupts.stop.is_set() else self._end_s - time.monotonic()
 
     async def _shows(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
         """Run a scenario. Return whether it shows the finding, or None if time ran out.
@@ -172,7 +172,7 @@ class _Trials:
                 purpose=Purpose.AUXILIARY,
                 recording=recording,
             )
-            entry = await self._maker.make(planned, directory, left_s)
+            entry = await self._executor.make(planned, directory, left_s)
         self._run_s = entry.seconds
         if any(cause.key == self._order.key for cause in failed_causes(entry.summary)):
             return True

@@ -73,12 +73,15 @@ def recover_violation(
 
     Such a run is not repeated, because a second run might not reproduce the violation.
     """
-    found = (attempts.recover_entry(planned, path) for path in retention.tries_of(directory, planned.name))
+    found = (
+        attempts.recover_entry(planned, path)
+        for path in retention.attempt_directories(directory, planned.name)
+    )
     return next((each for each in found if each and is_violation(each, known)), None)
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
     """Return whether a run found a violation that is either a planted bug or not listed as a known finding."""
     return entry.summary.verdict is Verdict.FAILED and (
-        entry.provoked or state_of([entry], known) is TestCaseState.FAILING
+        entry.expects_violation or state_of([entry], known) is TestCaseState.FAILING
     )

@@ -13,17 +13,19 @@ from harness.history.record.result import RootCause
 from harness.verdict import Verdict
 
 
-def heed_own(run: JournalEntry) -> JournalEntry:
+def check_known_bad_run(run: JournalEntry) -> JournalEntry:
     """Make a run inconclusive if it is a known-bad configuration and lost no writes. It is then retried."""
-    return _make_inconclusive(run, run) if run.guards and not run.summary.lost else run
+    return _make_inconclusive(run, run) if run.known_bad_for and not run.summary.lost else run
 
 
-def heed(batch: Batch, groups: Mapping[str, Hashable]) -> Batch:
+def apply_known_bad_results(batch: Batch, groups: Mapping[str, Hashable]) -> Batch:
     """Make passing runs inconclusive if their known-bad configuration lost no writes in any of its runs.
 
     `groups` maps the name of each test case to a key. Test cases with equal keys share a known-bad configuration.
     """
-    known_bad = [run for run in batch.runs if run.guards and run.summary.applies and run.test_case in groups]
+    known_bad = [
+        run for run in batch.runs if run.known_bad_for and run.summary.applies and run.test_case in groups
+    ]
     caught = {run.test_case for run in known_bad if run.summary.lost}
     missed = {groups[run.test_case]: run for run in known_bad if run.test_case not in caught}
     runs = (_make_inconclusive(run, missed.get(groups.get(run.test_case))) for run in batch.runs)
@@ -37,9 +39,10 @@ def _make_inconclusive(run: JournalEntry, known_bad: JournalEntry | None) -> Jou
         verdict=Verdict.INCONCLUSIVE,
         checker="controls",
         key="controls",
-        title=f"the known-bad configuration for {known_bad.guards} lost no writes on the "
+        title=f"the known-bad configuration for {known_bad.known_bad_for} lost no writes on the "
         f"{known_bad.summary.backend} backend",
-        sentence=f"{known_bad.summary.mode} must lose writes in {known_bad.guards}, but {known_bad.test_case} "
+        sentence=f"{known_bad.summary.mode} must lose writes in {known_bad.known_bad_for}, "
+        f"but {known_bad.test_case} "
         "showed no loss. This fault scenario may therefore have been ineffective.",
     )
     causes = (cause, *run.summary.causes)

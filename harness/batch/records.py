@@ -43,7 +43,7 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A finished run, as one line of the journal.
 
-    The runner fills in most fields. `PlannedRun.annotate` adds `commit`, `provoked` and `guards`.
+    The runner fills in most fields. `PlannedRun.annotate` adds `commit`, `expects_violation` and `known_bad_for`.
     """
 
     test_case: FileName
@@ -58,9 +58,9 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """True if the run was stopped at its time limit."""
     generated: bool = False
     """True if the run's purpose was `Purpose.FUZZING`."""
-    provoked: bool = False
+    expects_violation: bool = False
     """True if a violation was expected because the run tests Acked itself. Such a violation is not a finding."""
-    guards: str = ""
+    known_bad_for: str = ""
     """The fault scenario for which this run is the known-bad configuration, if any."""
     features: tuple[str, ...] = ()
     """The coverage that guides fuzzing."""
@@ -100,7 +100,7 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     shrinking_s: float = 0.0
 
 
-class Shortest(Struct, frozen=True, kw_only=True):
+class ShrunkScenario(Struct, frozen=True, kw_only=True):
     """The shortest scenario that showed the finding `key` on one system.
 
     `operations` is None unless the scenario lists its operations. `complete` is false if shrinking stopped early.
@@ -133,7 +133,7 @@ class Batch(Struct, frozen=True, kw_only=True):
     directory: Path = Path()
     record: BatchRecord
     runs: tuple[JournalEntry, ...] = ()
-    shortest: tuple[Shortest, ...] = ()
+    shortest: tuple[ShrunkScenario, ...] = ()
     damaged: tuple[str, ...] = ()
     interrupted: bool = False
     failure: str | None = None
@@ -149,7 +149,7 @@ def by_test_case(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalE
 
 def violations(run: JournalEntry) -> list[RootCause]:
     """Return the violations of a run. A run that is expected to find a planted bug has none."""
-    return [] if run.provoked else failed_causes(run.summary)
+    return [] if run.expects_violation else failed_causes(run.summary)
 
 
 def failed_causes(summary: RunSummary) -> list[RootCause]:
@@ -168,21 +168,21 @@ def loses(run: JournalEntry, key: str) -> bool:
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
 
 
-def excuse(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
+def known_finding_for(run: JournalEntry, key: str, known: Sequence[KnownFinding]) -> KnownFinding | None:
     """Return the known finding that matches a violation of a run, or None."""
     return entry_for(known, key, run.test_case, loses=loses(run, key))
 
 
-def unexcused(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
+def causes_except_known(run: JournalEntry, known: Sequence[KnownFinding]) -> list[RootCause]:
     """Return the causes of a run except the known violations, the most severe first."""
     return [
         cause
         for cause in run.summary.causes
-        if cause.verdict is not Verdict.FAILED or not excuse(run, cause.key, known)
+        if cause.verdict is not Verdict.FAILED or not known_finding_for(run, cause.key, known)
     ]
 
 
-def judged(run: JournalEntry) -> bool:
+def is_conclusive(run: JournalEntry) -> bool:
     """Return whether every check of a run was conclusive. Only such a run shows that a finding did not occur."""
     summary = run.summary
     verdicts = {summary.verdict, *(cause.verdict for cause in summary.causes)}
@@ -196,7 +196,7 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Tes
     an inconclusive or skipped fuzzing run counts only if no run was conclusive.
     """
     states = [(run, _state(run, known)) for run in runs]
-    if any(run.provoked and state is TestCaseState.PASSING for run, state in states):
+    if any(run.expects_violation and state is TestCaseState.PASSING for run, state in states):
         return TestCaseState.PASSING
     relevant = [
         state
@@ -211,12 +211,12 @@ def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> Tes
 def _state(run: JournalEntry, known: Sequence[KnownFinding]) -> TestCaseState:
     summary = run.summary
     if violations(run):
-        rest = [Verdict.PASSED, *(cause.verdict for cause in unexcused(run, known))]
+        rest = [Verdict.PASSED, *(cause.verdict for cause in causes_except_known(run, known))]
         if summary.error or summary.interrupted:
             rest.append(Verdict.ERROR if summary.error else Verdict.INCONCLUSIVE)
         return TestCaseState.KNOWN if merge(rest) is Verdict.PASSED else TestCaseState.of(merge(rest))
     if summary.skipped:
         return TestCaseState.SKIPPED if summary.applies else TestCaseState.INAPPLICABLE
-    if run.provoked and summary.verdict is not Verdict.ERROR:
+    if run.expects_violation and summary.verdict is not Verdict.ERROR:
         return TestCaseState.PASSING if summary.verdict is Verdict.FAILED else TestCaseState.INCONCLUSIVE
     return TestCaseState.FLAKY if summary.flaky else TestCaseState.of(summary.verdict)

@@ -66,7 +66,7 @@ def _verdict(directory: Path) -> Verdict:
         return Verdict.INCONCLUSIVE
 
 
-def choose_surplus(
+def choose_runs_to_delete(
     runs: Iterable[KeptRun], *, expired: Callable[[KeptRun], bool], most_bytes: float
 ) -> Iterator[KeptRun]:
     """Yield the runs to delete: all that have `expired`, and then others until the rest fit in `most_bytes`."""
@@ -151,14 +151,18 @@ class Pruner:
         def expired(run: KeptRun) -> bool:
             return too_old(run) or run.size_bytes > policy.size_bytes  # it would push out all others
 
-        for run in list(choose_surplus(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)):
+        for run in list(
+            choose_runs_to_delete(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
+        ):
             path = self._root / self.kept.pop(run.directory).directory
             if (manifest := manifest_of(path.parents[1])).original:
                 discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
 
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
         failure = " ".join((run.test_case, *sorted(cause.key for cause in violations(run))))
-        for path in tries_of(directory, Path(run.summary.directory or "").name.removesuffix(AGAIN)):
+        for path in attempt_directories(
+            directory, Path(run.summary.directory or "").name.removesuffix(AGAIN)
+        ):
             if run.summary.directory and path.is_dir() and not path.is_symlink():
                 self._add(
                     path, run.started, failure, only_known=state_of([run], self._known) is TestCaseState.KNOWN
@@ -172,7 +176,7 @@ class Pruner:
         return str(path.relative_to(self._root))
 
 
-def is_plain(run: JournalEntry) -> bool:
+def is_uneventful(run: JournalEntry) -> bool:
     """Return whether a run had no violation, error or retry, and no loss beyond what is known to be permitted."""
     summary = run.summary
     unexplained = (summary.lost or 0) > (summary.permitted or 0)
@@ -183,15 +187,15 @@ def is_plain(run: JournalEntry) -> bool:
     )
 
 
-def tries_of(batch: Path, name: str) -> Iterator[Path]:
+def attempt_directories(batch: Path, name: str) -> Iterator[Path]:
     """Yield the directories of a run's first attempt and of its retry."""
     for suffix in ("", AGAIN):
         yield batch / TEST_CASES / (name + suffix)
 
 
-def discard_tries(batch: Path, name: str) -> None:
+def discard_attempts(batch: Path, name: str) -> None:
     """Delete the files of a run's first attempt and of its retry."""
-    for path in tries_of(batch, name):
+    for path in attempt_directories(batch, name):
         if path.exists() or path.with_name(f"{path.name}.yaml").exists():  # reading the manifest takes time
             discard(Manifest(batch), path)
 

@@ -20,8 +20,8 @@ from harness.history import json_lines
 from harness.history.record import run_state, starvation
 from harness.history.record.result import RunResult
 from harness.history.record.run_directory import RESULTS_FILE
-from harness.history.record.starvation import Starved
-from harness.history.record.summary import AGAIN, FirstTry
+from harness.history.record.starvation import StarvationPeriod
+from harness.history.record.summary import AGAIN, FirstAttempt
 from harness.scenario import assembly
 from harness.verdict import Verdict
 
@@ -33,14 +33,14 @@ class Retries:
     """Executes runs and retries them where appropriate. `note` is called with a message for each retry."""
 
     def __init__(self, maker: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
-        self._maker, self._budget, self._note = maker, budget, note
+        self._executor, self._budget, self._note = maker, budget, note
         self._first_tries: set[asyncio.Task[JournalEntry]] = set()
         self.alone = asyncio.Lock()
         """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
         """Execute a run. A retry runs alone if the first attempt was starved of CPU or there is no budget."""
-        task = asyncio.create_task(self._maker.make(planned, directory, self._budget.left_s))
+        task = asyncio.create_task(self._executor.make(planned, directory, self._budget.left_s))
         self._first_tries.add(task)
         task.add_done_callback(self._first_tries.discard)
         entry = await task
@@ -49,14 +49,14 @@ class Retries:
         async with self.alone if first.starved or math.isinf(self._budget.left_s) else asyncio.Lock():
             if self.alone.locked() and self._first_tries:
                 await asyncio.wait(self._first_tries)
-            if self._maker.interrupts.stop.is_set() or self._budget.left_s <= 0:
+            if self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:
                 return entry
             self._note(f"{planned.name} ended as {first.verdict} and will be retried")
             again = directory.with_name(directory.name + AGAIN)
-            return combine(entry, first, await self._maker.make(planned, again, self._budget.left_s))
+            return combine(entry, first, await self._executor.make(planned, again, self._budget.left_s))
 
 
-def first_try(entry: JournalEntry, directory: Path) -> FirstTry | None:
+def first_try(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
     """Return a summary of the first attempt if the run should be retried, and otherwise None."""
     run = entry.summary
     if run.verdict not in (Verdict.INCONCLUSIVE, Verdict.ERROR) or run.skipped or run.interrupted:
@@ -68,7 +68,7 @@ def first_try(entry: JournalEntry, directory: Path) -> FirstTry | None:
     shortage = _shortage(directory)
     if entry.generated and shortage is None:
         return None
-    return FirstTry(
+    return FirstAttempt(
         verdict=run.verdict,
         why=run.headline,
         lost=run.lost,
@@ -80,7 +80,7 @@ def first_try(entry: JournalEntry, directory: Path) -> FirstTry | None:
     )
 
 
-def combine(entry: JournalEntry, first: FirstTry, second: JournalEntry) -> JournalEntry:
+def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> JournalEntry:
     """Combine both attempts. An interrupted or skipped retry is ignored unless it found a violation."""
     run = second.summary
     if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.FAILED:
@@ -89,7 +89,7 @@ def combine(entry: JournalEntry, first: FirstTry, second: JournalEntry) -> Journ
     return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)
 
 
-def _shortage(directory: Path) -> Starved | None:
+def _shortage(directory: Path) -> StarvationPeriod | None:
     """Return the worst CPU starvation that overlaps a problem of the run, if any."""
     times = tuple(_problem_intervals(directory))
     found = [

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from harness.batch import batch_directory, retention
 from harness.batch.attempts import Attempts
-from harness.batch.counterexamples import ShrinkOrder, ShrinkQueue
+from harness.batch.counterexamples import ShrinkQueue, ShrinkRequest
 from harness.batch.journal import Journal, is_violation, recover_violation
 from harness.batch.records import Batch, BatchRecord, JournalEntry
 from harness.batch.retention import Pruner
@@ -70,7 +70,7 @@ class Runner:
         watcher: Watcher,
     ) -> None:
         self._suite, self._directory, self._record = suite, directory, record
-        self._settings, self._maker, self._watcher = settings, maker, watcher
+        self._settings, self._executor, self._watcher = settings, maker, watcher
         before = batch_directory.read(directory)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
@@ -100,16 +100,18 @@ class Runner:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
-            await self._maker.close()
+            await self._executor.close()
             remove_abandoned(self._directory)
-        return self._journal.close(interrupted=self._maker.interrupts.stop.is_set())
+        return self._journal.close(interrupted=self._executor.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
         """Start a task for each free job: shrinking if the budget allows it now, and otherwise the next run."""
         while len(self._tasks) < (jobs := self._settings.jobs):
             busy = set(filter(assembly.is_exclusive, self._tasks.values()))
             planned = self._next = self._next or self._resume(busy)
-            over = self._maker.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
+            over = (
+                self._executor.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
+            )
             if over or self._tries.alone.locked():
                 return
             orders = [order for order in self._findings.orders if order.scenario.backend not in busy]
@@ -137,16 +139,16 @@ class Runner:
         return planned
 
     async def _run(self, planned: PlannedRun) -> None:
-        retention.discard_tries(self._directory, planned.name)  # a killed batch may have left files
+        retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files
         self._watcher.started(planned)
         entry = await self._make(planned, self._directory / TEST_CASES / planned.name)
         if not entry.summary.interrupted or is_violation(entry, self._record.known):
             self._take_result(planned, entry)
-        elif self._maker.interrupts.stop.is_set() and entry.summary.checks:
+        elif self._executor.interrupts.stop.is_set() and entry.summary.checks:
             self._journal.unsaved.append(entry)
             self._watcher.ended(planned, entry, self._budget.spent_s)
         else:
-            retention.discard_tries(self._directory, planned.name)
+            retention.discard_attempts(self._directory, planned.name)
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
         """Execute a run. If a simulation kept no files but shows a new finding, repeat it and keep the files."""
@@ -158,7 +160,7 @@ class Runner:
             await asyncio.wait(earlier)  # shrink the lowest seed with a finding, whichever run ends first
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)
-            shown = await self._maker.make(kept, directory, self._budget.left_s)
+            shown = await self._executor.make(kept, directory, self._budget.left_s)
             entry = replace(entry, summary=replace(entry.summary, directory=shown.summary.directory))
         return entry
 
@@ -167,16 +169,16 @@ class Runner:
         if planned.purpose is Purpose.AUXILIARY:
             return
         self._watcher.ended(planned, entry, self._budget.spent_s)
-        if planned.recording is not RecordingPolicy.KEEP and retention.is_plain(entry):
-            retention.discard_tries(self._directory, planned.name)
+        if planned.recording is not RecordingPolicy.KEEP and retention.is_uneventful(entry):
+            retention.discard_attempts(self._directory, planned.name)
             entry = replace(entry, summary=replace(entry.summary, directory=None, checks=()))
         self._journal.add(entry)
         self._findings.add(planned, entry)
         if self._settings.pruner:
             self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
 
-    async def _shrink(self, order: ShrinkOrder, slice_s: float) -> None:
+    async def _shrink(self, order: ShrinkRequest, slice_s: float) -> None:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""
         self._watcher.note(f"shrinking {order.key} in {order.test_case}{limit}")
         with self._budget.reserve(slice_s):
-            await order.shrink(self._maker, slice_s)
+            await order.shrink(self._executor, slice_s)

@@ -36,7 +36,7 @@ T = TypeVar("T")
 class Trials(Protocol):
     """Executes runs on behalf of the shrinker."""
 
-    def may_go_on(self) -> bool:
+    def has_time_left(self) -> bool:
         """Return whether there is time for another run."""
 
     async def fails(self, scenario: Scenario) -> bool:
@@ -119,7 +119,7 @@ class _Shrinker:
 
     def _spend(self) -> bool:
         self._left -= 1
-        return self._left >= 0 and self._trials.may_go_on()
+        return self._left >= 0 and self._trials.has_time_left()
 
     async def _fails(self, scenario: Scenario) -> bool:
         """Run a scenario. It becomes the best so far if it shows the same cause."""
@@ -191,10 +191,10 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
 
 def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
     """Return the step with the nodes and the start time of its injection, or unchanged if it had no target."""
-    if injection is None or not injection.aimed_at:
+    if injection is None or not injection.intended_targets:
         return step
     at_s = round((injection.from_ns - started_ns) / 1e9, 6)
-    return replace(step, target="+".join(injection.aimed_at), at_s=at_s, bind=None)
+    return replace(step, target="+".join(injection.intended_targets), at_s=at_s, bind=None)
 
 
 def _without_waits(
@@ -204,7 +204,7 @@ def _without_waits(
     return tuple(
         replace(
             scenario.faults[id_],
-            target="+".join(injection.aimed_at) or None,
+            target="+".join(injection.intended_targets) or None,
             at_s=round((injection.from_ns - started_ns) / 1e9, 6),
             for_s=round((injection.healing_ns - injection.injected_ns) / 1e9, 6) or None,
             when=None,

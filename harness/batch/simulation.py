@@ -23,7 +23,7 @@ from harness.files import Scratch, in_memory
 from harness.history.record import node_events, run_directory
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
-from harness.history.record.summary import RunSummary, summarise
+from harness.history.record.summary import RunSummary, summarize
 from harness.masking import Mask
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario
@@ -63,7 +63,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
                     raise HarnessError(f"one seed gave two different runs: {reply.digest} and {again}")
         except Exception as error:
             failed = unchecked_result(request.scenario, error=f"{type(error).__name__}: {error}")
-            reply = SimulationReply(summary=summarise(failed, directory=None))
+            reply = SimulationReply(summary=summarize(failed, directory=None))
         paths = (path for path in directory.rglob("*") if request.with_files and path.is_file())
         return replace(reply, files={str(path.relative_to(directory)): path.read_bytes() for path in paths})
 
@@ -131,7 +131,7 @@ def serve() -> None:
 def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
     directory.mkdir()
     recording = Recording(directory, scenario)
-    summary = summarise(lifecycle.perform(recording), directory=None)
+    summary = summarize(lifecycle.perform(recording), directory=None)
     return SimulationReply(summary=summary, features=features_of(recording), digest=digest(directory))
 
 

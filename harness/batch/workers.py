@@ -30,7 +30,7 @@ from harness.files import Scratch, in_memory, remove_abandoned, temporary_direct
 from harness.installation import pip_command
 from harness.run.interrupts import Interrupted, Interrupts, unless
 
-LIVES: Final = 3
+MAX_WORKER_CRASHES: Final = 3
 """A run ends with an error after this many workers have crashed while simulating it."""
 
 
@@ -55,7 +55,7 @@ class LocalWorkers:
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
         """Simulate a run. Canceling kills its worker."""
         self._idle = [worker for worker in self._idle if worker.returncode is None]
-        for _ in range(LIVES):
+        for _ in range(MAX_WORKER_CRASHES):
             worker = self._idle.pop() if self._idle else await self._start()
             try:
                 reply = await _ask(worker, request)
@@ -68,7 +68,9 @@ class LocalWorkers:
                 self._idle.append(worker)
                 return reply
         why = last_lines(self._errors)
-        raise HarnessError(f"{LIVES} workers in a row crashed during this run" + (why and f": {why}"))
+        raise HarnessError(
+            f"{MAX_WORKER_CRASHES} workers in a row crashed during this run" + (why and f": {why}")
+        )
 
     async def close(self) -> None:
         """Kill the workers, and delete the temporary files that killed workers have left."""

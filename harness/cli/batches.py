@@ -27,7 +27,7 @@ from harness.batch.suite import Suite
 from harness.batch.workers import DaskWorkers
 from harness.cli import options, steps
 from harness.cli.batch_options import BatchOptions
-from harness.cli.display import Coloured, Display, print_json
+from harness.cli.display import Colored, Display, print_json
 from harness.cli.progress import BatchProgress
 from harness.errors import AckedError, UsageError
 from harness.files import hold
@@ -129,7 +129,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
         return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, directory)),)
 
 
-def with_answers(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
+def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
     """Add the server's effective settings to `--config`. Return the new options and a scenario that uses them.
 
     Without `--config`, the options are unchanged and the scenario is None.
@@ -207,10 +207,10 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
         sections = [*tables, *batch_text.tables(result), *texts]
         _show_charts(result, display)
     else:
-        sections = list(batch_text.one_screen(sections))
+        sections = list(batch_text.fit_to_screen(sections))
     for section in (*batch_text.answer(result, directory), *sections):
         _show_section(section, display)
-    display.say(Coloured(result.verdict.upper(), result.verdict), f": {result.headline}")
+    display.say(Colored(result.verdict.upper(), result.verdict), f": {result.headline}")
     for warning in batch_text.caveats(result):
         display.say(f"  warning: {warning}")
     display.say(f"  {result.about}")

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.analysis.checking import OF_THE_HARNESS
+from harness.analysis.checking import HARNESS_CHECK_DESCRIPTIONS
 from harness.api import Fault, System, Workload
 from harness.api.contract import TEXTS, Mode
 from harness.api.options import OptionField, OptionSurvey
@@ -30,7 +30,7 @@ from harness.run import capabilities
 from harness.scenario import assembly, scenario, scenario_file
 from harness.scenario.builtin import known_issues, matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.scenario import ROLES, WAIT_S, Asked, Condition, Scenario
+from harness.scenario.scenario import ROLES, WAIT_S, CheckerSpec, Condition, Scenario
 from harness.scenario.yaml_document import hint
 from harness.text import suggest
 from harness.verify.verification import VerifyResult
@@ -40,7 +40,7 @@ T = TypeVar("T")
 SYSTEM = "only with"
 """The label of the fact that lists what a fault requires of the system. The overview also shows this fact."""
 
-OF_EVERY_STEP = (
+COMMON_STEP_FIELDS = (
     OptionField(
         "at_s", required=True, meaning="when to inject the fault, in seconds after the clients start"
     ),
@@ -70,7 +70,7 @@ OF_EVERY_STEP = (
 """The fields that every step of a fault plan accepts, apart from the fault and its target."""
 
 
-class CatalogueEntry(Struct, frozen=True, kw_only=True):
+class CatalogEntry(Struct, frozen=True, kw_only=True):
     """One entry of `acked list`, such as a fault. The first sentence of `description` is its summary."""
 
     name: str
@@ -80,11 +80,11 @@ class CatalogueEntry(Struct, frozen=True, kw_only=True):
     fields: Sequence[OptionField] = ()
 
 
-_Draft = tuple[CatalogueEntry, Subject | None]
+_Draft = tuple[CatalogEntry, Subject | None]
 """An entry whose `backends` are not filled in yet, and its backend requirements, if it has any."""
 
 
-def _complete(drafts: Sequence[_Draft]) -> list[CatalogueEntry]:
+def _complete(drafts: Sequence[_Draft]) -> list[CatalogEntry]:
     """Add to each entry the backends that support it, and remove its empty facts."""
     subjects = {entry.name: subject for entry, subject in drafts if subject is not None}
     backends = availability.by_backend(subjects) if subjects else {}
@@ -109,18 +109,18 @@ def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[s
 
 def _list_plugins(
     group: str, describe: Callable[[str, str], _Draft], name: str | None, *, extra: Collection[str] = ()
-) -> list[CatalogueEntry]:
+) -> list[CatalogEntry]:
     """Describe the plugins of a group. A broken plugin raises an error only if the user asked for it by name."""
     what, names = plugins.GROUPS[group], sorted((*plugins.installed(group), *extra))
     drafts = []
     for each in (name,) if name and ".py" in name else _choose(what, name, names):
         try:
-            with plugins.blame(f"{what} {each}"):
+            with plugins.translate_errors(f"{what} {each}"):
                 drafts.append(describe(group, each))
         except AckedError as error:
             if name:
                 raise
-            drafts.append((CatalogueEntry(name=each, description=[str(error)]), None))
+            drafts.append((CatalogEntry(name=each, description=[str(error)]), None))
     return _complete(drafts)
 
 
@@ -128,7 +128,7 @@ def _describe_plugin(group: str, name: str) -> _Draft:
     """Describe a plugin by the paragraphs of its docstring."""
     text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "Its author gave no description.")
     paragraphs = [" ".join(paragraph.split()) for paragraph in text.split("\n\n")]
-    return CatalogueEntry(name=name, description=paragraphs), None
+    return CatalogEntry(name=name, description=paragraphs), None
 
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
@@ -158,15 +158,15 @@ def _describe_fault(group: str, name: str) -> _Draft:
     meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; + joins several"
     target = OptionField("target", fault.target() if fault else "(the fault chooses)", meaning=meaning)
     own = (replace(field, name=f"{name}.{field.name}") for field in fields)
-    return replace(entry, facts=facts, fields=[*own, target, *OF_EVERY_STEP]), of_backend
+    return replace(entry, facts=facts, fields=[*own, target, *COMMON_STEP_FIELDS]), of_backend
 
 
 def _describe_checker(group: str, name: str) -> _Draft:
-    if name in OF_THE_HARNESS:
-        description = f"{OF_THE_HARNESS[name]} Acked adds this check by itself."
-        return CatalogueEntry(name=name, description=[description]), None
+    if name in HARNESS_CHECK_DESCRIPTIONS:
+        description = f"{HARNESS_CHECK_DESCRIPTIONS[name]} Acked adds this check by itself."
+        return CatalogEntry(name=name, description=[description]), None
     entry, _ = _describe_plugin(group, name)
-    _, fields = _survey(lambda survey: assembly.checker(Asked(name=name, options=survey)))
+    _, fields = _survey(lambda survey: assembly.checker(CheckerSpec(name=name, options=survey)))
     return replace(entry, fields=fields), None
 
 
@@ -176,7 +176,7 @@ def _describe_workload(group: str, name: str) -> _Draft:
     return replace(entry, fields=[replace(field, name=f"workload.{field.name}") for field in fields]), None
 
 
-def _list_modes(name: str | None) -> list[CatalogueEntry]:
+def _list_modes(name: str | None) -> list[CatalogEntry]:
     return _complete([_describe_mode(Mode(each)) for each in _choose("mode", name, tuple(Mode))])
 
 
@@ -185,7 +185,7 @@ def _describe_mode(mode: Mode) -> _Draft:
     scenario = Scenario(name=mode, mode=mode)
     _, fields = _survey(lambda survey: assembly.system(replace(scenario, settings=survey)))
     contract = assembly.system(scenario).contract()
-    entry = CatalogueEntry(
+    entry = CatalogEntry(
         name=mode,
         description=[f"An acknowledged write is {contract.guarantee}."],
         facts={
@@ -199,7 +199,7 @@ def _describe_mode(mode: Mode) -> _Draft:
     return entry, scenario
 
 
-def _list_scenarios(name: str | None) -> list[CatalogueEntry]:
+def _list_scenarios(name: str | None) -> list[CatalogEntry]:
     drafts: dict[str, Callable[[], _Draft]] = {
         each: partial(_describe_fault_scenario, each) for each in FAULT_SCENARIOS
     }
@@ -218,13 +218,13 @@ def _list_scenarios(name: str | None) -> list[CatalogueEntry]:
 def _describe_fault_scenario(name: str) -> _Draft:
     found = FAULT_SCENARIOS[name]
     facts = {"tests": found.asks, "run it": f"`acked verify --scenario {name}`"}
-    return CatalogueEntry(name=name, description=[f"A fault scenario: {found.what}."], facts=facts), None
+    return CatalogEntry(name=name, description=[f"A fault scenario: {found.what}."], facts=facts), None
 
 
 def _describe_example(name: str, text: str) -> _Draft:
     scenario, facts = scenario_file.parse(text, name), {"run it": f"`acked run {name}`"}
     fields = list(_list_fields(scenario))
-    return CatalogueEntry(name=name, description=[scenario.description], facts=facts, fields=fields), scenario
+    return CatalogEntry(name=name, description=[scenario.description], facts=facts, fields=fields), scenario
 
 
 def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
@@ -232,9 +232,9 @@ def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
     try:
         scenario = known_issues.load(path, known)
     except AckedError as error:  # a driver may be missing
-        return CatalogueEntry(name=name, description=[f"Does not work here: {error}"]), None
+        return CatalogEntry(name=name, description=[f"Does not work here: {error}"]), None
     description = [f"{known.setting}; {known.fault}", scenario.description if scenario else ""]
-    entry = CatalogueEntry(
+    entry = CatalogEntry(
         name=name,
         description=list(filter(None, description)),
         facts={
@@ -259,24 +259,24 @@ def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
             yield OptionField(key, value)
 
 
-def _list_bugs(name: str | None) -> list[CatalogueEntry]:
+def _list_bugs(name: str | None) -> list[CatalogEntry]:
     bugs = plugins.load(System, scenario.DEFAULT_SYSTEM).planted_bugs
     return [
-        CatalogueEntry(
+        CatalogEntry(
             name=each, description=[bugs[each].summary], facts={"find it": f"`acked fuzz --bug {each}`"}
         )
         for each in _choose("planted bug", name, bugs)
     ]
 
 
-def _list_schemas(name: str | None) -> list[CatalogueEntry]:
+def _list_schemas(name: str | None) -> list[CatalogEntry]:
     names = _choose("schema", name, RECORDS)
-    return [CatalogueEntry(name=each, description=[RECORDS[each][0]]) for each in names]
+    return [CatalogEntry(name=each, description=[RECORDS[each][0]]) for each in names]
 
 
-KINDS: Mapping[str, Callable[[str | None], list[CatalogueEntry]]] = {
+KINDS: Mapping[str, Callable[[str | None], list[CatalogEntry]]] = {
     "faults": partial(_list_plugins, "acked.faults", _describe_fault),
-    "checkers": partial(_list_plugins, "acked.checkers", _describe_checker, extra=OF_THE_HARNESS),
+    "checkers": partial(_list_plugins, "acked.checkers", _describe_checker, extra=HARNESS_CHECK_DESCRIPTIONS),
     "modes": _list_modes,
     "scenarios": _list_scenarios,
     "systems": partial(_list_plugins, "acked.systems", _describe_plugin),

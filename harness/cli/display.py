@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self, TextIO, cast
 import click
 import msgspec
 
-from harness.cli.streams import GuardedText
+from harness.cli.streams import EscapingTextStream
 from harness.text import escape_invisible, escape_json
 from harness.verdict import Verdict
 
@@ -42,7 +42,7 @@ _WIDTH = 200
 """The line width when the output is not a terminal. It is wide enough that tables do not wrap."""
 
 
-class Coloured(NamedTuple):
+class Colored(NamedTuple):
     """Text that a terminal shows in the color of a verdict."""
 
     text: str
@@ -89,8 +89,8 @@ class Display:
 
     def __init__(self, *, stderr: bool, quiet: bool = False) -> None:
         self._stderr, self._quiet = stderr, quiet
-        stream: TextIO | GuardedText = sys.stderr if stderr else sys.stdout
-        self._stream = stream.inner if isinstance(stream, GuardedText) else stream
+        stream: TextIO | EscapingTextStream = sys.stderr if stderr else sys.stdout
+        self._stream = stream.inner if isinstance(stream, EscapingTextStream) else stream
         self.is_terminal = self._stream.isatty()
         self._screen: Callable[[], Sequence[str]] = tuple
         self._animated = False
@@ -113,7 +113,7 @@ class Display:
             self._exit.enter_context(live)
             self._console.show_cursor()  # A hidden cursor could not be restored after SIGKILL.
             for stream in (sys.stdout, sys.stderr):  # Other output must appear above the progress.
-                if isinstance(stream, GuardedText) and stream.isatty():
+                if isinstance(stream, EscapingTextStream) and stream.isatty():
                     self._exit.callback(setattr, stream, "inner", stream.inner)
                     stream.inner = cast(TextIO, FileProxy(self._console, stream.inner))
         return self
@@ -137,7 +137,7 @@ class Display:
             self._exit.callback(thread.join)
             self._exit.callback(stop.set)
 
-    def say(self, *parts: str | Coloured) -> None:
+    def say(self, *parts: str | Colored) -> None:
         """Print one line that stays on the screen."""
         line = "".join(part if isinstance(part, str) else part.text for part in parts)
         if not self.is_terminal:
@@ -147,7 +147,7 @@ class Display:
         if outcome := _OUTCOME.match(text.plain):
             text.stylize(_STYLES[outcome[1].lower()], *outcome.span(1))
         for part in parts:
-            if isinstance(part, Coloured):
+            if isinstance(part, Colored):
                 start = max(0, text.plain.find(part.text))
                 text.stylize(_STYLES[part.verdict], start, start + len(part.text) if parts[1:] else None)
         self._console.print(text, soft_wrap=True)

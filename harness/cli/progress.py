@@ -17,7 +17,7 @@ from harness.api.system import Role
 from harness.batch import conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
-from harness.cli.display import Coloured, Display, LiveView
+from harness.cli.display import Colored, Display, LiveView
 from harness.history.record import run_directory, run_state
 from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.run_state import RunProgress
@@ -70,11 +70,11 @@ class BatchProgress:
         ):
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
             state = state_of([entry], self.record.known)
-            outcome = entry.summary.outcome if entry.provoked else state.outcome
+            outcome = entry.summary.outcome if entry.expects_violation else state.outcome
             line = (
                 f"{place} {_title(entry.summary)}: {outcome}{self._details(entry, place)}{self._time_left()}"
             )
-            self._display.say(Coloured(line, state.verdict))
+            self._display.say(Colored(line, state.verdict))
 
     def note(self, text: str) -> None:
         """Print a line."""
@@ -117,7 +117,9 @@ class BatchProgress:
             for name in list(self._running)
             for again in ("", AGAIN)
         )
-        return LiveView(screen=[head, *(line for directory in directories for line in in_short(directory))])
+        return LiveView(
+            screen=[head, *(line for directory in directories for line in brief_status(directory))]
+        )
 
 
 def _title(run: RunSummary) -> str:
@@ -161,7 +163,7 @@ def run_view(directory: Path) -> LiveView:
     )
 
 
-def in_short(directory: Path) -> list[str]:
+def brief_status(directory: Path) -> list[str]:
     """Return a brief status of the run in a directory, or no lines if no run is in progress there."""
     running = (directory / "run.json").is_file() and run_directory.in_progress(directory)
     if not running or (now := run_state.latest(directory)) is None:

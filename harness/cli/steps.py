@@ -64,7 +64,7 @@ def open_run(path: Path, *, trust: bool) -> Recording:
 def catch_signals() -> Interrupts:
     """Treat signals as stop requests from now on, so that an interrupted command still prints its verdict."""
     interrupts = Interrupts()
-    signals.give(interrupts.notice)
+    signals.set_receiver(interrupts.notice)
     return interrupts
 
 
@@ -97,7 +97,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
         lines.append(f"  not checked; {check_hint(run)}")
     lines.append(last_line(run.directory, "page"))
-    print_result(summary.summarise(result, directory=run.directory), lines, as_json=as_json)
+    print_result(summary.summarize(result, directory=run.directory), lines, as_json=as_json)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 

@@ -48,7 +48,7 @@ class TolerantStream(io.FileIO):
         return memoryview(data).nbytes
 
 
-class GuardedText:
+class EscapingTextStream:
     """A text stream that escapes every invisible character except the line feed.
 
     Only colors and the live progress need control characters, so `Display` writes those directly to `inner`.
@@ -94,4 +94,4 @@ def _text(output: TolerantStream, former: TextIO | None) -> TextIO:
         errors="backslashreplace",
         line_buffering=output.isatty() or output.fileno() == 2,
     )
-    return cast(TextIO, GuardedText(text))
+    return cast(TextIO, EscapingTextStream(text))

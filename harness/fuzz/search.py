@@ -202,7 +202,7 @@ class Search:
         draws = Draws(derive(seed, "search"))
         recording = RecordingPolicy.DISCARD if draws.below(TWICE) else RecordingPolicy.COMPARE
         if parents and draws.chance(MUTATED):
-            scenario = scenarios.mutated(draws.choice(parents), seed, self._fuzz_target)
+            scenario = scenarios.mutate(draws.choice(parents), seed, self._fuzz_target)
         else:
             scenario = scenarios.scenario(
                 seed, self._fuzz_target, lambda feature: self.coverage.get(feature, seed) < known_below

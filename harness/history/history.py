@@ -16,7 +16,7 @@ from typing import Annotated, Any, Protocol
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-Whole = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
+Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 """An integer that fits into a 64-bit column."""
 
 

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from harness import files
 from harness.errors import DamagedError, DirectoryError, HarnessError
-from harness.history.history import Invocation, Origin, Outcome, Reply, Whole
+from harness.history.history import Int64, Invocation, Origin, Outcome, Reply
 from harness.history.json_lines import DAMAGE
 
 FLUSH_S = 0.05
@@ -177,18 +177,18 @@ class Line(
     that answered.
     """
 
-    id: Whole
-    process: Whole | None = None
+    id: Int64
+    process: Int64 | None = None
     f: str | None = None
     args: tuple[Any, ...] = ()
-    return_ns: Whole | None = None
+    return_ns: Int64 | None = None
     outcome: Outcome | None = None
     value: Any = None
-    epoch: Whole | None = None
-    offset: Whole | None = None
+    epoch: Int64 | None = None
+    offset: Int64 | None = None
     degraded: bool = False
     node: str | None = None
-    call_ns: Whole | None = None
+    call_ns: Int64 | None = None
     error: str | None = None
 
 

@@ -13,9 +13,9 @@ from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import (
     Batch,
     JournalEntry,
-    Shortest,
+    ShrunkScenario,
     by_test_case,
-    judged,
+    is_conclusive,
     loses,
     state_of,
     violations,
@@ -58,7 +58,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     """The fewest copies that an acknowledgment waited for when last measured, by test case and kind of copy."""
     open: dict[tuple[str, str], OpenFinding] = {}
     """The open findings, by test case and key."""
-    shortest: tuple[tuple[str, Shortest], ...] = ()
+    shortest: tuple[tuple[str, ShrunkScenario], ...] = ()
     """The shrunk scenarios of the open findings, each with the name of the nightly run that saved it."""
 
     def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
@@ -71,7 +71,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
                 found[at] = replace(each, since=self.open.get(at, each).since)
         # Drop the shrunk scenario of a closed finding. If the finding returns, a different bug may be the cause.
         wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in found}
-        shortest: dict[tuple[str, str], tuple[str, Shortest]] = {}
+        shortest: dict[tuple[str, str], tuple[str, ShrunkScenario]] = {}
         for home, new in self.shortest + nightly_run.shortest:
             at = new.system, new.key
             if at in wanted and (at not in shortest or new.complete or new.size <= shortest[at][1].size):
@@ -126,11 +126,13 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
     for test_case, runs in by_test_case(nightly_run.runs).items():
         facts.tested_at[test_case] = runs[0].started.timestamp()
         facts.states[test_case] = state_of(runs, nightly_run.record.known)
-        facts.builds.update((test_case, build_of(run)) for run in runs if judged(run) or violations(run))
+        facts.builds.update(
+            (test_case, build_of(run)) for run in runs if is_conclusive(run) or violations(run)
+        )
         if losing := [run.summary for run in runs if lost_in(run)]:
             facts.lost[test_case] = all((each.lost or 0) == (each.permitted or 0) for each in losing)
         new = set(itertools.islice(new_seeds(nightly_run.name, test_case), len(runs)))
-        facts.repeated[test_case] = {run.summary.seed for run in runs if judged(run)} - new
+        facts.repeated[test_case] = {run.summary.seed for run in runs if is_conclusive(run)} - new
     for run in nightly_run.runs:
         for each in run.summary.measurement.copies if run.summary.measurement else ():
             if (count := each.measured) is not None:
@@ -152,7 +154,7 @@ def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
 def lost_in(run: JournalEntry) -> int:
     """Return the number of writes lost in a run and its retry. Losses from a planted bug do not count."""
     first = run.summary.first_try
-    return 0 if run.provoked else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
+    return 0 if run.expects_violation else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
 
 
 def build_of(run: JournalEntry) -> str:

@@ -42,8 +42,8 @@ def recall_and_prune(
 
     The caller must hold the lock on the results directory.
     """
-    *before, tonight = nightly_runs
-    root, earlier, entries = tonight.parent, NightlyHistory(), {}
+    *before, current = nightly_runs
+    root, earlier, entries = current.parent, NightlyHistory(), {}
     cached = _load(root / FILE)
     for directory in before:
         stamp = _stamp(directory, plan)
@@ -54,7 +54,7 @@ def recall_and_prune(
             entry, kept=tuple(run for run in entry.kept if (root / run.directory).is_dir())
         )
     pruner = Pruner(root, plan.keep, plan.known, (run for each in entries.values() for run in each.kept))
-    if plan.made((nightly_run := batch_directory.read(tonight)).record):
+    if plan.made((nightly_run := batch_directory.read(current)).record):
         pruner.add_batch(nightly_run)
     pruner.prune(now)
     with contextlib.suppress(AckedError):  # on a full disk, the next start reads the nightly runs again

@@ -15,8 +15,8 @@ from harness.batch.records import (
     JournalEntry,
     NightlyTestCase,
     by_test_case,
-    excuse,
-    judged,
+    is_conclusive,
+    known_finding_for,
     violations,
 )
 from harness.history.record.batch_result import (
@@ -117,14 +117,14 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     test_cases = list(_with_waiting(test_cases, before))
     gaps = (
         *_not_repeated(test_cases, after),
-        *_nothing_asked(nightly_run, test_cases),
+        *_untested_systems(nightly_run, test_cases),
         *(f"the last nightly run may have had a failing seed: {each}" for each in before.damaged),
     )
     findings = sorted(_findings(nightly_run, after), key=lambda each: (each.known is not None, -each.runs))
     sure = {
         name: confidence.from_runs(run.summary for run in each)
         for name, each in runs.items()
-        if each and not each[0].provoked
+        if each and not each[0].expects_violation
     }
     common = conclusion.conclude_batch(
         nightly_run, sorted(test_cases, key=lambda test_case: test_case.state.rank()), gaps=gaps
@@ -153,7 +153,9 @@ def _test_case(
 ) -> TestCaseOutcome:
     seeds = {run.summary.seed for run in runs}
     fixed = (
-        () if any(run.provoked for run in runs) else nightly_run.record.fixed_seeds.get(test_case.name, ())
+        ()
+        if any(run.expects_violation for run in runs)
+        else nightly_run.record.fixed_seeds.get(test_case.name, ())
     )
     return TestCaseOutcome(
         **asdict(
@@ -164,7 +166,9 @@ def _test_case(
         rotation=test_case.rotation,
         last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(test_case.name)) else None,
         missed_seeds=tuple(seed for seed in fixed if seed not in seeds),
-        build=after.builds[test_case.name] if any(judged(run) or violations(run) for run in runs) else "",
+        build=after.builds[test_case.name]
+        if any(is_conclusive(run) or violations(run) for run in runs)
+        else "",
     )
 
 
@@ -191,11 +195,11 @@ def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) 
             yield f"seed {each.seed} of {test_case} had shown {key}, and did not run again"
 
 
-def _nothing_asked(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
+def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
     """Yield a gap for each system whose test cases tested nothing."""
     scenarios = {test_case.name: test_case.scenario for test_case in nightly_run.record.test_cases}
     for system in dict.fromkeys(test_case.group for test_case in test_cases):
-        for gap in conclusion.nothing_asked(
+        for gap in conclusion.gaps_if_nothing_tested(
             scenarios, [test_case for test_case in test_cases if test_case.group == system]
         ):
             yield f"{system}: {gap}"
@@ -206,7 +210,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
     groups = defaultdict(list)
     for run in nightly_run.runs:
         for cause in violations(run):
-            entry = excuse(run, cause.key, nightly_run.record.known)
+            entry = known_finding_for(run, cause.key, nightly_run.record.known)
             groups[after.planned[run.test_case], cause.key, entry].append((run, cause))
     for (system, key, entry), found in groups.items():
         home, saved = scenarios.get((system, key), ("", None))
@@ -240,7 +244,7 @@ def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> Kn
     )
     tested = (
         test_cases
-        and test_cases <= {run.test_case for run in nightly_run.runs if judged(run)}
+        and test_cases <= {run.test_case for run in nightly_run.runs if is_conclusive(run)}
         and not still_open
     )
     return KnownOutcome(**asdict(entry), state="no longer occurs" if tested else "was not tested")

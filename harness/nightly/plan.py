@@ -59,9 +59,9 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     """The maximum number of new seeds, or None if only the budget limits them."""
     fuzz_target: FuzzTarget | None = None
     """If set, each seed generates its own scenario, and `scenario` is only a sample."""
-    provoked: bool = False
+    expects_violation: bool = False
     """Whether the test case has a planted bug. It then passes as soon as one seed finds a violation."""
-    guards: str = ""
+    known_bad_for: str = ""
     """The fault scenario for which this test case is the known-bad configuration, if any."""
 
     def scenario_of(self, seed: int) -> Scenario:
@@ -115,7 +115,7 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
             replace(
                 each,
                 fuzz_target=availability.fit(
-                    each.fuzz_target, () if each.provoked else each.fuzz_target.faults
+                    each.fuzz_target, () if each.expects_violation else each.fuzz_target.faults
                 ),
             )
             if each.fuzz_target
@@ -222,7 +222,7 @@ class _MatrixTestCase(NamedTuple):
         return scenario_file.parse(blank, self.column.title, changes, base=self.base)
 
 
-class _Search(NamedTuple):
+class _FuzzingTestCase(NamedTuple):
     """A fuzzing test case: either an entry with `generated` and its allowed `faults`, or an element of `bugs`."""
 
     base: Path
@@ -251,10 +251,10 @@ class _Search(NamedTuple):
         return scenarios.scenario(1, self.fuzz_target(changes))
 
 
-_Source = Path | _MatrixTestCase | _Search
+_Source = Path | _MatrixTestCase | _FuzzingTestCase
 
 
-class _Offer(NamedTuple):
+class _AvailableScenarios(NamedTuple):
     """The names of a system's fault scenarios, and the files of its own example scenarios."""
 
     fault_scenarios: Collection[str]
@@ -331,8 +331,8 @@ def _test_cases(
     systems = [_system(node, validator) for node in entry["systems"].elements]
     backends, replaced = entry["backend"].elements, {each.path for each in last}
     systems = systems if systems and ("system",) not in replaced else [_System()]
-    offers = [_offer_of((*shared, *system.changes, *last)) for system in systems]
-    offered = _Offer(
+    offers = [_available_scenarios((*shared, *system.changes, *last)) for system in systems]
+    offered = _AvailableScenarios(
         dict.fromkeys(name for offer in offers for name in offer.fault_scenarios),
         dict.fromkeys(path for offer in offers for path in offer.examples),
     )
@@ -382,25 +382,25 @@ def _test_cases(
             share=values.get("share", 1.0),
             **seeds,
         )
-        if isinstance(source, _Search):
+        if isinstance(source, _FuzzingTestCase):
             planned = replace(
-                planned, fuzz_target=source.fuzz_target(changes), provoked=source.bug is not None
+                planned, fuzz_target=source.fuzz_target(changes), expects_violation=source.bug is not None
             )
         elif isinstance(source, _MatrixTestCase):
-            planned = replace(planned, guards=matrix.guarded(scenario, source.column))
+            planned = replace(planned, known_bad_for=matrix.known_bad_scenario(scenario, source.column))
         yield planned
 
 
-def _offer_of(changes: Sequence[Override]) -> _Offer:
+def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:
     system = _last_value(changes, "system") or scenario.DEFAULT_SYSTEM
     try:
         examples = matrix.example_files(system) if plugins.load(System, system).examples else ()
-        return _Offer(fault_scenarios.of_system(system), examples)
+        return _AvailableScenarios(fault_scenarios.of_system(system), examples)
     except UsageError:  # each test case reports the unknown system, with its line
-        return _Offer(fault_scenarios.FAULT_SCENARIOS)
+        return _AvailableScenarios(fault_scenarios.FAULT_SCENARIOS)
 
 
-def _suits(source: _Source, offer: _Offer, changes: Sequence[Override]) -> bool:
+def _suits(source: _Source, offer: _AvailableScenarios, changes: Sequence[Override]) -> bool:
     """Return whether the source is an example scenario that was written for the chosen system and mode."""
     if not isinstance(source, Path) or source not in offer.examples:
         return False
@@ -421,7 +421,7 @@ def _note(problems: Iterable[Problem], test_case: NightlyTestCase, validator: Va
     ]
 
 
-def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator[_Source]:
+def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Iterator[_Source]:
     scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
     generated, named = entry["generated"], [key for key in _SUITES if entry[key].elements]
     if named[1:]:
@@ -430,14 +430,14 @@ def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator
     if not named and _ENTRY.keys() >= set(entry.keys):  # an unknown field has been reported already
         validator.reject(entry["scenarios"], "missing; name `scenarios`, `faults`, `generated` or `bugs`")
     if generated.value == "all":
-        yield _Search(validator.base)
+        yield _FuzzingTestCase(validator.base)
     elif generated.elements:
         kinds = (validator.read(each, fields.choice(*in_fuzzing())) for each in generated.elements)
-        yield _Search(validator.base, tuple(filter(None, kinds)))
+        yield _FuzzingTestCase(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
             bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # other systems have other bugs
-            yield from (_Search(validator.base, bug=bug) for bug in bugs)
+            yield from (_FuzzingTestCase(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
         yield from _scenarios(node, offered, validator)
     for node in faults:
@@ -445,7 +445,7 @@ def _sources(entry: YamlNode, offered: _Offer, validator: Validator) -> Iterator
         yield from (_MatrixTestCase(column, validator.base) for column in variants or ())
 
 
-def _scenarios(node: YamlNode, offered: _Offer, validator: Validator) -> Sequence[_Source]:
+def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Sequence[_Source]:
     """Return the scenarios that an element of `scenarios` selects.
 
     `matrix` means the fault scenarios that `acked verify` runs by default. `all` adds the system's own example
@@ -513,7 +513,9 @@ def _system(node: YamlNode, validator: Validator) -> _System:
     if "system" in values:
         rooted = YamlNode(plugins.resolve_path(values["system"], validator.base), node["system"].where)
         changes += (_change("system", rooted),)
-    if "source" in values and not (commit := run_directory.of_checkout(validator.base / values["source"])):
+    if "source" in values and not (
+        commit := run_directory.checkout_commit(validator.base / values["source"])
+    ):
         validator.reject(node["source"], f"`git status` finds no commit in {node['source']}")
     return _System(values.get("name", ""), changes, commit)
 

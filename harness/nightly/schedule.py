@@ -43,7 +43,7 @@ class NextRun(NamedTuple):
     due: bool
 
 
-class _Account:
+class _Usage:
     """The seeds and the time that a test case has used in this nightly run."""
 
     def __init__(self, test_case: PlannedTestCase, nightly_run: str, earlier: NightlyHistory) -> None:
@@ -87,13 +87,13 @@ class NightlySchedule:
         self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
     ) -> None:
         self._accounts = {
-            test_case.name: _Account(test_case, nightly_run, earlier)
+            test_case.name: _Usage(test_case, nightly_run, earlier)
             for test_case in _in_order(list(test_cases), earlier)
         }
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
         """Return the next run that fits into the time left and needs none of the `busy` backends."""
-        for account in sorted(self._accounts.values(), key=_Account.rank):
+        for account in sorted(self._accounts.values(), key=_Usage.rank):
             seed = account.next_seed()
             if (
                 seed is not None
@@ -115,7 +115,7 @@ class NightlySchedule:
         account.spent_s += run.seconds
         account.errors += run.summary.verdict is Verdict.ERROR
         account.retired |= run.hung or bool(run.summary.skipped) or account.errors >= MOST_ERRORS
-        account.retired |= run.provoked and run.summary.verdict is Verdict.FAILED
+        account.retired |= run.expects_violation and run.summary.verdict is Verdict.FAILED
         if run.hung:
             for other in self._accounts.values():
                 other.suspect |= other.test_case.test_case.system == account.test_case.test_case.system
@@ -148,7 +148,10 @@ class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Add the tested commit and the expectations of the test case to the journal entry."""
         return replace(
-            entry, commit=self.source.commit, provoked=self.source.provoked, guards=self.source.guards
+            entry,
+            commit=self.source.commit,
+            expects_violation=self.source.expects_violation,
+            known_bad_for=self.source.known_bad_for,
         )
 
 
@@ -200,7 +203,7 @@ class NightlySuite:
             scenario=test_case.scenario_of(turn.seed),
             purpose=Purpose.TEST if test_case.fuzz_target is None else Purpose.FUZZING,
             recording=RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD,
-            subject=None if test_case.provoked else test_case.test_case.system,
+            subject=None if test_case.expects_violation else test_case.test_case.system,
             due=turn.due,
             limit_s=self._plan.limit_s(test_case),
             source=test_case,

@@ -83,7 +83,7 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
     """Yield the nonempty sections that follow the main ones. Paths in them start with `directory`."""
-    unchecked = [_test_cases_alike(group, directory) for group in overview.to_look_at(result)]
+    unchecked = [_test_cases_alike(group, directory) for group in overview.needing_attention(result)]
     for section in (
         *(
             Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
@@ -134,7 +134,7 @@ def all_test_cases(result: BatchResult) -> Section:
     return Section("All test cases", columns=columns, rows=tuple(rows))
 
 
-def one_screen(full: Iterable[Section]) -> Iterator[Section]:
+def fit_to_screen(full: Iterable[Section]) -> Iterator[Section]:
     """Shorten the sections to a total of `SCREEN_LINES` lines. Tables are omitted."""
     wanted = [each for each in full if each.lines]
     room = SCREEN_LINES

@@ -40,7 +40,7 @@ def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str
     return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} guarantee"
 
 
-def troubles(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
+def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
     """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
     for test_case in sorted(
@@ -76,7 +76,7 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     return [replace(test_case.example, name=test_case.name) for test_case in test_cases if test_case.example]
 
 
-def to_look_at(result: BatchResult) -> list[list[TestCaseResult]]:
+def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
     """Return the test cases that need attention and that no finding explains, grouped by state and headline."""
     explained = {name for finding in result.findings for name in finding.test_cases}
     groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}

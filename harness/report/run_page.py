@@ -123,7 +123,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
 def write_run(recording: Recording, result: RunResult | None = None) -> Path:
     """Write the reports of a run, and return the path of the page. By default they show the recorded result."""
     page, directory = load(recording, result), recording.directory
-    run = summary.summarise(page.result, directory=directory)
+    run = summary.summarize(page.result, directory=directory)
     files.write(directory / junit.FILE, junit.of_run(run))
     files.write(directory / markdown.FILE, markdown.of_run(run))
     files.write(directory / REPORT_FILE, render_run(page).encode())
@@ -132,7 +132,7 @@ def write_run(recording: Recording, result: RunResult | None = None) -> Path:
 
 def render_run(page: RunPage) -> str:
     """Return the page of a run."""
-    certain = confidence.from_runs([summary.summarise(page.result, directory=None)])
+    certain = confidence.from_runs([summary.summarize(page.result, directory=None)])
     return pages.render(
         "run.html",
         page=page,

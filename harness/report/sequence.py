@@ -179,7 +179,7 @@ def role_changes(samples: Iterable[StatusSample]) -> Iterator[Row]:
 def fault_rows(injections: Iterable[Injection]) -> Iterator[Row]:
     """Yield the start and the end of each fault. A fault starts when its injection begins."""
     for injection in injections:
-        what = f"{injection.fault} {', '.join(injection.aimed_at)}".rstrip()
+        what = f"{injection.fault} {', '.join(injection.intended_targets)}".rstrip()
         yield Row(at_ns=injection.from_ns, who=None, kind="fault", text=what, injection=injection.id)
         if injection.healing_ns is not None:
             yield Row(
@@ -252,7 +252,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         *(node_rows(events) if events else role_changes(recording.statuses)),
     ]
     rows.sort(key=lambda row: row.at_ns)
-    rows = fold_repeats(rows) if events and not long else rows
+    rows = collapse_repeats(rows) if events and not long else rows
     rows = mark_cause(rows, violations[0]) if violations else rows
     shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
     return Chart(
@@ -326,7 +326,7 @@ def _among(ascending: Sequence[range], number: int) -> bool:
     return after > 0 and number in ascending[after - 1]
 
 
-def fold_repeats(rows: Iterable[Row]) -> list[Row]:
+def collapse_repeats(rows: Iterable[Row]) -> list[Row]:
     """Collapse each frequently repeated node event to its first two occurrences and its last."""
     rows = list(rows)
     total = Counter((row.who, row.text) for row in rows if row.kind in ("routine", "major"))
@@ -393,7 +393,7 @@ _TIME = 11
 def chart_of(directory: Path) -> Chart:
     """Check a recorded run again, and return its chart."""
     recording = Recording(directory)
-    return build_chart(recording, run_analysis.analyse(recording).causes)
+    return build_chart(recording, run_analysis.analyze(recording).causes)
 
 
 def format_chart(chart: Chart, width: int = sys.maxsize) -> str:

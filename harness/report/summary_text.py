@@ -9,7 +9,7 @@ from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
-from harness.history.record.summary import FirstTry, RunSummary, summarise
+from harness.history.record.summary import FirstAttempt, RunSummary, summarize
 from harness.report import confidence
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
@@ -52,7 +52,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in preconditions(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
         if result.verdict is not Verdict.FAILED:  # a violation needs no statistics
-            estimate = confidence.from_runs([summarise(result, directory=None)])
+            estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
     yield from (f"  died: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
@@ -98,7 +98,7 @@ def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
             yield f"  {outcome:<12}  {', '.join(names)}"
 
 
-def first_try(first: FirstTry) -> str:
+def first_try(first: FirstAttempt) -> str:
     """Explain in one line why a run was retried."""
     host = f"The host was busy: {first.starved}" if first.starved else "Nothing shows that the host was busy"
     return f"The first try ended as {first.verdict}: {brief(first.why).rstrip('.')}. {host}."

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Capability, capabilities
 from harness.api.fault import Fault
-from harness.api.machine import Cluster, Elsewhere
+from harness.api.machine import Cluster, MissingCapability
 from harness.api.system import System
 from harness.scenario import assembly
 from harness.scenario.scenario import NOTHING, FaultStep
@@ -45,7 +45,7 @@ def needed(plan: Iterable[tuple[FaultStep, Fault]], system: System) -> frozenset
     return frozenset(capabilities)
 
 
-def feasible(
+def apply_fallbacks(
     plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system: System
 ) -> tuple[tuple[FaultStep, Fault], ...]:
     """Return the plan with each unsupported fault replaced by the fallback of its step, if there is one."""
@@ -59,7 +59,7 @@ def feasible(
 
 
 def left_out(steps: Iterable[FaultStep], *, cluster: Cluster, system: System) -> dict[int, str]:
-    """Return the index of each step that `feasible` omits, mapped to the reason."""
+    """Return the index of each step that `apply_fallbacks` omits, mapped to the reason."""
     return {
         number: why
         for number, step in enumerate(steps)
@@ -73,7 +73,7 @@ def lacking(plan: Iterable[tuple[FaultStep, Fault]], *, cluster: Cluster, system
     reasons: dict[str, None] = {}
     for step, fault in plan:
         for capability in fault.needs:
-            if not offered(capability, cluster, system):
+            if not is_supported(capability, cluster, system):
                 needed = describe(capability)
                 reasons[f"{step.fault} needs {needed}, but {_why(capability, cluster, system)}"] = None
     return "; ".join(reasons) or None
@@ -84,7 +84,7 @@ def describe(capability: Capability) -> str:
     return BUILT_IN.get(capability, f"the capability {capability.__name__}")
 
 
-def offered(capability: Capability, cluster: Cluster, system: System | None) -> bool:
+def is_supported(capability: Capability, cluster: Cluster, system: System | None) -> bool:
     """Return whether the cluster, the system or every machine has a capability not in `Cluster.missing`."""
     if not isinstance(capability, type):
         return plugins.implements(system, capability)
@@ -106,7 +106,7 @@ def _why(capability: Capability, cluster: Cluster, system: System) -> str:
     """Explain why a capability is missing. Suggest only backends on which the system can run."""
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(capability.__name__) or neither
-    if isinstance(why, Elsewhere) and not system.simulated_program:
+    if isinstance(why, MissingCapability) and not system.simulated_program:
         why = replace(
             why, backends=[backend for backend in why.backends if not assembly.is_simulator(backend)]
         )

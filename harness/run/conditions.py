@@ -38,7 +38,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
     """Return whether a step can stop waiting for a precondition, because it is met or can never be met."""
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
-    fact = step_preconditions.establish(
+    fact = step_preconditions.evaluate(
         precondition, injection, observed, run.clock.now_ns(), during=injection.injected_ns is not None
     )
     return fact is None or fact.met

@@ -18,7 +18,16 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import Cluster, ClusterConfig, Fault, Invocation, Operation, OwnTime, System, UnexpectedExit
+from harness.api import (
+    Cluster,
+    ClusterConfig,
+    Fault,
+    HasSimulatedTime,
+    Invocation,
+    Operation,
+    System,
+    UnexpectedExit,
+)
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
 from harness.errors import AckedError
@@ -160,18 +169,18 @@ class RunContext:
                 disk_mb=assembly.disk_mb(self.scenario, self.system),
                 needs=None if steering else capabilities.needed(self.plan + self.final_plan, self.system),
                 ports=self.system.ports,
-                on_stranger=self._on_stranger,
+                on_port_conflict=self._on_stranger,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
                 on_unexpected_exit=self._on_unexpected_exit,
                 on_clock=self.evidence.take_clock,
             )
         )
-        self.simulated = isinstance(self.cluster, OwnTime)
+        self.simulated = isinstance(self.cluster, HasSimulatedTime)
         self.patience_s = self.cluster.patience_s
         self.watchdog = Watchdog(self.patience_s)
         if not self.simulated:  # more tasks would change a simulated history
             self.watchdog.guard(self.system)
-        time = self.cluster.time if isinstance(self.cluster, OwnTime) else HOST_TIME
+        time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
         observer.on_start(self.clock, simulated=self.simulated)
         self.world = FaultCoordinator(cluster=self.cluster, system=self.system)

@@ -17,7 +17,7 @@ from harness.history.history import History, Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext
-from harness.run.session import SURE, CallResult, Session, own_session
+from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
 from harness.run.status import ask
 from harness.tasks import together
 
@@ -59,7 +59,7 @@ async def read_promoted(run: RunContext, node: str) -> None:
 
     If the node crashes later, these reads show whether a write was lost by the promotion or by the crash.
     """
-    async with own_session(run) as session:
+    async with harness_session(run) as session:
         for invocation in run.workload.final_reads(tuple(reversed(dict.fromkeys(run.written))), node):
             if run.state.stopped_ns is not None or (await session.perform(invocation)).reply is None:
                 return
@@ -99,7 +99,7 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
     """Read all keys from one node. Return an error message, or None on success."""
     missing: list[Invocation] = []
-    async with own_session(run, least_timeout_s=READ_S) as session:
+    async with harness_session(run, least_timeout_s=READ_S) as session:
         for invocation in run.workload.final_reads(keys, node):
             answer = await _read(invocation, session)
             if answer.absent and invocation.f == "peek":
@@ -128,12 +128,12 @@ async def _read(invocation: Invocation, session: Session, *, nothing: Reply | No
 async def _read_missing(
     missing: Sequence[Invocation], node: str, session: Session, *, proven: bool
 ) -> str | None:
-    """Read each apparently missing key up to `SURE` times. Return an error message, or None on success."""
+    """Read each missing key up to `ABSENT_CONFIRMATIONS` times. Return an error message, or None on success."""
     error = None
-    for time in range(SURE if missing else 0):
+    for time in range(ABSENT_CONFIRMATIONS if missing else 0):
         if time:
             await asyncio.sleep(PAUSE_S)
-        nothing = Reply(value=[[]], node=node) if proven and time == SURE - 1 else None
+        nothing = Reply(value=[[]], node=node) if proven and time == ABSENT_CONFIRMATIONS - 1 else None
         still = []
         for invocation in missing:
             answer = await _read(invocation, session, nothing=nothing)

@@ -26,7 +26,9 @@ YIELD_S = 2.0
 HANG_S = 10.0
 """A canceled call counts as hung if it is still running this long after all faults were healed."""
 
-CURE = "After a cancelled call, drop its connection without waiting, and open a new one for the next call"
+HANG_ADVICE = (
+    "After a cancelled call, drop its connection without waiting, and open a new one for the next call"
+)
 
 _TRIES = 2
 
@@ -72,7 +74,9 @@ class Watchdog:
         for task, name in cancelled.items():
             if not task.done():
                 where = "".join(f", and waits at {place}" for place in list(_places(task))[-1:])
-                raise PluginError(f"the adapter hangs: `{name}` has ignored its cancellation{where}. {CURE}")
+                raise PluginError(
+                    f"the adapter hangs: `{name}` has ignored its cancellation{where}. {HANG_ADVICE}"
+                )
 
     def _forget(self, task: "asyncio.Future[Any]") -> None:
         del self._cancelled[task]
@@ -80,7 +84,7 @@ class Watchdog:
             task.exception()  # retrieve the exception, so that asyncio does not log it
 
 
-async def require_own_silence(
+async def check_status_timeouts(
     system: System, cluster: Cluster, nodes: Sequence[str], readable: Collection[str]
 ) -> None:
     """Raise PluginError if `status` keeps timing out because of the adapter. This may kill servers.
@@ -102,7 +106,9 @@ async def require_own_silence(
             although = "Acked has killed the server, which closes its connections"
         else:
             continue
-        raise PluginError(f"the adapter hangs: `status` of {node} times out, although {although}. {CURE}")
+        raise PluginError(
+            f"the adapter hangs: `status` of {node} times out, although {although}. {HANG_ADVICE}"
+        )
 
 
 async def _keeps_timing_out(system: System, node: str) -> bool:

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from harness import files, masking, plugins
 from harness.analysis import checking
-from harness.analysis.run_analysis import analyse, unchecked_result
-from harness.api import Backend, Hosts, SealedDisk, Watched
+from harness.analysis.run_analysis import analyze, unchecked_result
+from harness.api import Backend, DetectsUnreachableMachines, Hosts, SealedDisk
 from harness.api.observer import Observer
 from harness.errors import AckedError, DirectoryError, NodeError
 from harness.history.record import run_state, starvation
@@ -129,7 +129,11 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
     try:
         with _recording_errors(run):
             work = _until_clients_stop(run, stack)
-            await (unless(_machine_lost(run.cluster), work) if isinstance(run.cluster, Watched) else work)
+            await (
+                unless(_machine_lost(run.cluster), work)
+                if isinstance(run.cluster, DetectsUnreachableMachines)
+                else work
+            )
     finally:
         with _recording_errors(run):
             await phases.heal(run)
@@ -146,7 +150,7 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
             await phases.fetch_logs(run)
         if not run.simulated and not run.interrupts.abort.is_set():
             with _recording_errors(run):
-                await recovery.rule_out_adapter(run)
+                await recovery.check_adapter_health(run)
 
 
 async def _recover_and_read(run: RunContext) -> None:
@@ -167,7 +171,7 @@ async def _passes_so_far(run: RunContext) -> bool:
     run.spool.drain()
     so_far = Recording(run.directory, replace(run.scenario, final_power_cut=False), run.system, run.workload)
     so_far.state = _completed_state(run)
-    analyze_so_far = partial(analyse, so_far, live=True)
+    analyze_so_far = partial(analyze, so_far, live=True)
     with run.phase(
         "check"
     ):  # use a thread, because a blocked event loop would make the adapter's calls time out
@@ -192,7 +196,7 @@ async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> N
         await phases.run_clients(run, generator)
 
 
-async def _machine_lost(cluster: Watched) -> None:
+async def _machine_lost(cluster: DetectsUnreachableMachines) -> None:
     raise NodeError(await cluster.lost())
 
 
@@ -225,7 +229,7 @@ async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
     if not run.simulated:
         starved = starvation.watch(run.clock, spool.open(run.directory / starvation.FILE))
         tasks["the watch for starvation"] = asyncio.create_task(starved)
-        tasks["the operator"] = asyncio.create_task(recovery.stand_by(run))
+        tasks["the operator"] = asyncio.create_task(recovery.run_on_call_operator(run))
     try:
         yield
     finally:
@@ -243,7 +247,7 @@ def _analyze(run: RunContext) -> RunResult:
         if run.interrupts.abort.is_set():
             raise KeyboardInterrupt
         with run.interrupts.blocking(), run.phase("check"):
-            result = analyse(run.recording, live=True)
+            result = analyze(run.recording, live=True)
     except KeyboardInterrupt:
         result = replace(unchecked_result(run.scenario, run.state, Verdict.INCONCLUSIVE), interrupted=True)
     except Exception as error:
@@ -267,7 +271,7 @@ async def _tear_down(run: RunContext) -> tuple[str, ...]:
 
 def _completed_state(run: RunContext) -> run_state.RunState:
     run.state.installed = checking.third_party()
-    run.state.sealed = capabilities.offered(SealedDisk, run.cluster, run.system)
+    run.state.sealed = capabilities.is_supported(SealedDisk, run.cluster, run.system)
     return run.state
 
 

@@ -231,7 +231,7 @@ class FaultSchedule:
         if not plugins.implements(fault, Fault.suits):
             return await self.targets.resolve(aim, draws, is_alive)
         found = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
-        await self.targets.until_able(found.nodes, suits)
+        await self.targets.wait_until_suitable(found.nodes, suits)
         return found
 
     async def _collect_evidence(self, injection: Injection, fault: Fault) -> Injection:
@@ -274,7 +274,7 @@ class FaultSchedule:
     async def _heal(self, injection: Injection, fault: Fault) -> None:
         injection = replace(injection, healing_ns=self.clock.now_ns())
         self.log.record(injection)
-        targets, failure = injection.aimed_at, ""
+        targets, failure = injection.intended_targets, ""
         for attempt in range(HEAL_ATTEMPTS):
             if attempt:
                 await asyncio.sleep(HEAL_PAUSE_S)
@@ -308,7 +308,7 @@ class FaultSchedule:
 
 def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:
     for option, value in Mask().record(step.options).items():
-        if option in fault.untold:
+        if option in fault.internal_options:
             continue
         name = str(option).replace("_", " ")
         what, _, unit = name.rpartition(" ")

@@ -21,8 +21,8 @@ from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
 from harness.run.nemesis import FaultSchedule
 from harness.run.readiness import wait_for_copies, write_until_acknowledged
-from harness.run.session import Session, own_session
-from harness.run.status import ask, silences
+from harness.run.session import Session, harness_session
+from harness.run.status import ask, describe_status_errors
 from harness.run.steering import Steering
 from harness.run.targets import SILENT_S, Targets
 from harness.tasks import together
@@ -37,7 +37,7 @@ DOWN_S = 60.0
 def check_capabilities(run: RunContext) -> bool:
     """Return whether the machines and the system support all faults. If not, mark the run as skipped."""
     run.state.left_out = capabilities.left_out(run.scenario.faults, cluster=run.cluster, system=run.system)
-    run.plan = capabilities.feasible(run.plan, cluster=run.cluster, system=run.system)
+    run.plan = capabilities.apply_fallbacks(run.plan, cluster=run.cluster, system=run.system)
     run.state.skipped = run.scenario.does_not_apply or capabilities.lacking(
         run.plan + run.final_plan, cluster=run.cluster, system=run.system
     )
@@ -78,7 +78,7 @@ async def start(run: RunContext) -> None:
 
 async def _start(run: RunContext) -> None:
     system = run.system
-    async with own_session(run) as session:
+    async with harness_session(run) as session:
         await set_up(system, run.cluster)
         try:
             primary = run.state.first_primary = await unless(run.died.wait(), _first_write(run, session))
@@ -88,7 +88,7 @@ async def _start(run: RunContext) -> None:
             )
             why = unexpected_exits if isinstance(error, Interrupted) else str(error)
             if not unexpected_exits and not run.state.stranger:
-                why += await silences(system, run.nodes)
+                why += await describe_status_errors(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.directory / LOGS}") from error
     try:
         run.state.version = await asyncio.wait_for(system.version(primary), run.scenario.ready_s)
@@ -174,7 +174,7 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         runs=run.world.runs,
         down=run.world.down,
         sampled=run.sampled.items,
-        ruined=lambda: runbook.struck(run.injections.injections, runbook.RUINS),
+        ruined=lambda: runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA),
     )
     return FaultSchedule(
         run.plan,

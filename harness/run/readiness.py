@@ -21,7 +21,7 @@ from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
 from harness.history.history import Invocation, Operation, Outcome
 from harness.run.context import RunContext
-from harness.run.session import SURE, CallResult, Session, own_session
+from harness.run.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session
 from harness.run.status import ask, describe
 
 STILL_S = 5.0
@@ -66,7 +66,7 @@ class NodeProgress:
         if primary != self._able[0]:
             self._able = (primary, now_s)
 
-    def able_primary(self, for_s: float) -> str | None:
+    def primary_with_quorum(self, for_s: float) -> str | None:
         """Return the primary if it and enough replicas for a write have been answering for `for_s` seconds."""
         primary, since_s = self._able
         return primary if self._now_s - since_s >= for_s else None
@@ -99,7 +99,7 @@ CATCH_UP_S = 60.0
 """The extra time for replicas that still advance at the deadline."""
 
 
-class DataGone(NodeError):
+class DataMissingError(NodeError):
     """The primary `node` answers, but repeatedly reports that the clients' table or bucket does not exist."""
 
     def __init__(self, message: str, node: str) -> None:
@@ -122,7 +122,8 @@ async def write_until_acknowledged(
     matters because a write can reach all fast replicas even though the primary no longer waits for them.
     `progress` gets the statuses of each attempt.
 
-    Raises NodeError or DataGone after the deadline, with the status of each node and the error of the last write.
+    Raises NodeError or DataMissingError after the deadline, with the status of each node and the error of the
+    last write.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
@@ -156,8 +157,8 @@ async def write_until_acknowledged(
         + (f"; no answer from {silent}" if silent and statuses else "")
         + f"; {complaint}"
     )
-    if len(absent_replies) >= SURE and len(set(absent_replies[-SURE:])) == 1:
-        raise DataGone(message, absent_replies[-1])
+    if len(absent_replies) >= ABSENT_CONFIRMATIONS and len(set(absent_replies[-ABSENT_CONFIRMATIONS:])) == 1:
+        raise DataMissingError(message, absent_replies[-1])
     raise NodeError(message)
 
 
@@ -184,7 +185,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
 async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
     """Return why `peek` does not find an element on a node, or "" if it does. These reads are not recorded."""
     reads = [each for each in run.workload.final_reads([element[0]], node) if each.f == "peek"]
-    async with own_session(run, least_timeout_s=STATUS_S) as session:
+    async with harness_session(run, least_timeout_s=STATUS_S) as session:
         for read in reads:
             try:
                 value = (await session.call(read)).value

@@ -25,15 +25,15 @@ from harness.run.context import RunContext
 from harness.run.nemesis import INJECT_S
 from harness.run.readiness import (
     STILL_S,
-    DataGone,
+    DataMissingError,
     NodeProgress,
     Settling,
     dead_nodes,
     settle,
     write_until_acknowledged,
 )
-from harness.run.session import Session, own_session
-from harness.run.status import ask, extremes, silences
+from harness.run.session import Session, harness_session
+from harness.run.status import ask, describe_status_errors, extremes
 from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
@@ -69,7 +69,7 @@ async def cut_power(run: RunContext) -> None:
         await phases.heal(run)
 
 
-async def stand_by(run: RunContext) -> None:
+async def run_on_call_operator(run: RunContext) -> None:
     """Act as an on-call operator: promote the most advanced node if all nodes keep reporting `needs_operator`.
 
     Nodes whose disks are being replaced are ignored. The operator waits for any other node that does not answer,
@@ -81,7 +81,9 @@ async def stand_by(run: RunContext) -> None:
     since_s = loop.time()
     while True:
         active = [each for each in run.injections.injections if each.until_ns is None]
-        nodes = tuple(node for node in run.nodes if node not in runbook.struck(active, [Effect.DISK_LOST]))
+        nodes = tuple(
+            node for node in run.nodes if node not in runbook.affected_nodes(active, [Effect.DISK_LOST])
+        )
         asking = nodes and all(status and status.needs_operator for status in map(run.sampled.get, nodes))
         hindered = any(each.has_effect(Effect.NETWORK_CUT, Effect.PAUSED) for each in active)
         if not asking or hindered or run.state.recovered is not None:
@@ -93,7 +95,7 @@ async def stand_by(run: RunContext) -> None:
         await asyncio.sleep(_PAUSE_S)
 
 
-async def rule_out_adapter(run: RunContext) -> None:
+async def check_adapter_health(run: RunContext) -> None:
     """Raise PluginError if the adapter hangs or has crashed, so that a failed recovery is not a false positive.
 
     Call this after the final reads, because it may kill servers.
@@ -103,7 +105,9 @@ async def rule_out_adapter(run: RunContext) -> None:
     try:
         await run.with_grace(run.watchdog.require_ended())
         if failed:
-            await run.with_grace(hangs.require_own_silence(run.system, run.cluster, run.nodes, run.readable))
+            await run.with_grace(
+                hangs.check_status_timeouts(run.system, run.cluster, run.nodes, run.readable)
+            )
             await run.with_grace(phases.disconnect(run.system))  # it raises what ended a background task
     except PluginError:
         if failed:
@@ -113,7 +117,7 @@ async def rule_out_adapter(run: RunContext) -> None:
 
 async def _recover(run: RunContext) -> None:
     loop, state = asyncio.get_running_loop(), run.state
-    async with own_session(run) as session:
+    async with harness_session(run) as session:
         try:
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
@@ -122,10 +126,13 @@ async def _recover(run: RunContext) -> None:
             state.unsettled, state.settled, state.catching_up = settling
             state.recovered = True  # set last, so that an interrupted wait leaves the outcome unknown
         except NodeError as error:
-            state.recovered, state.final_primary = False, error.node if isinstance(error, DataGone) else None
+            state.recovered, state.final_primary = (
+                False,
+                error.node if isinstance(error, DataMissingError) else None,
+            )
             run.mark_inconclusive(str(error))
     if state.unsettled and not run.simulated:  # a request would change a simulated history
-        run.mark_inconclusive((await silences(run.system, run.nodes)).removeprefix("; "))
+        run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
 
 
 async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:
@@ -136,8 +143,8 @@ async def _write_again(run: RunContext, session: Session, *, rescued: bool = Fal
         primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s, progress=progress)
         return primary, end
     except NodeError as error:
-        if rescued or isinstance(error, DataGone) or not await _rescue(run):
-            run.state.stalled_primary = progress.able_primary(min(STILL_S, wait_s / 2))
+        if rescued or isinstance(error, DataMissingError) or not await _rescue(run):
+            run.state.stalled_primary = progress.primary_with_quorum(min(STILL_S, wait_s / 2))
             run.state.catching_up = progress.catching_up()
             raise
     return await _write_again(run, session, rescued=True)
@@ -209,7 +216,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     best = await extremes(MOST_ADVANCED, run.system, reached)
     # Break a tie in favor of a node that may vote, and then in favor of a synchronous replica.
     chosen = min(best, key=lambda node: (not reached[node].counts, node not in members))
-    if chosen in (ruined := runbook.struck(run.injections.injections, runbook.RUINS)):
+    if chosen in (ruined := runbook.affected_nodes(run.injections.injections, runbook.DESTROYS_DATA)):
         for node in nodes:
             if node not in (*reached, *ruined) and await run.world.runs(node):
                 raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")

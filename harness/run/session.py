@@ -25,7 +25,7 @@ CLOSE_S = 1.0
 """The timeout for closing a client."""
 
 
-SURE = 3
+ABSENT_CONFIRMATIONS = 3
 """How many consecutive times the system must reply that data does not exist before the harness accepts that."""
 
 
@@ -188,7 +188,7 @@ class Session:
             closing.exception()  # ignored: the connection is no longer needed
 
 
-def own_session(run: RunContext, *, least_timeout_s: float = 0.0) -> contextlib.aclosing[Session]:
+def harness_session(run: RunContext, *, least_timeout_s: float = 0.0) -> contextlib.aclosing[Session]:
     """Open a session for the calls that the harness makes itself."""
     timeout_s = max(least_timeout_s, run.scenario.operation_timeout_s)
     return contextlib.aclosing(Session(run, run.own_processes, timeout_s))

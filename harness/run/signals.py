@@ -21,13 +21,13 @@ class _Current:
 
 def take() -> None:
     """Install the handler. A signal that was ignored at the start, as under `nohup`, stays ignored."""
-    give(_interrupt)
+    set_receiver(_interrupt)
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _handle)
 
 
-def give(receiver: Receiver) -> None:
+def set_receiver(receiver: Receiver) -> None:
     """Pass all further signals to `receiver`."""
     _Current.receiver = receiver
 
@@ -39,7 +39,7 @@ def block() -> None:
 
 def _interrupt() -> None:
     # Raise only once, so that a second signal cannot interrupt the message about the first.
-    give(lambda: None)
+    set_receiver(lambda: None)
     raise KeyboardInterrupt
 
 

@@ -49,7 +49,7 @@ async def ask(
     return {node: statuses[node] for node in nodes if node in statuses}
 
 
-async def silences(system: System, nodes: Iterable[str]) -> str:
+async def describe_status_errors(system: System, nodes: Iterable[str]) -> str:
     """Query the nodes, and return the errors of those that give no status, as a suffix for a message."""
 
     async def why(node: str) -> str:

@@ -126,7 +126,7 @@ class Targets:
             chosen.update(found.nodes)
         return replace(found, nodes=tuple(node for node in self._nodes if node in chosen))
 
-    async def until_able(self, nodes: Sequence[str], suits: Suits) -> None:
+    async def wait_until_suitable(self, nodes: Sequence[str], suits: Suits) -> None:
         """Wait up to `PRIMARY_WAIT_S` until the fault can affect one of the nodes."""
         loop = asyncio.get_running_loop()
         end = loop.time() + PRIMARY_WAIT_S
@@ -276,7 +276,7 @@ class Targets:
             if status.role is Role.REPLICA
             and (node not in self._ruined() if status.counts is None else status.counts)
         }
-        if not contract.meets_holders(whole):
+        if not contract.cover_all_writes(whole):
             why = f"too few replicas have an intact log ({', '.join(whole) or 'none'})"
             raise NodeError(f"{OPERATOR_WAITS} {self.primary}, because {why}")
         if group := ReplicaGroup.of(self._system):

@@ -25,7 +25,7 @@ from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
 from harness.scenario import yaml_document
 from harness.scenario.fields import Validator
-from harness.scenario.scenario import Asked, FaultStep, Scenario
+from harness.scenario.scenario import CheckerSpec, FaultStep, Scenario
 from harness.scenario.yaml_document import hint
 
 
@@ -131,7 +131,7 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
 
 def contract(system: System) -> Contract:
     """Return the contract of a system."""
-    with plugins.blame(f"the contract of {type(system).__name__}"):
+    with plugins.translate_errors(f"the contract of {type(system).__name__}"):
         return system.contract()
 
 
@@ -170,7 +170,7 @@ def fault(step: FaultStep, system: System | None = None) -> Fault:
     return made
 
 
-def checker(asked: Asked) -> Checker:
+def checker(asked: CheckerSpec) -> Checker:
     """Build a checker."""
     if ".py" not in asked.name and asked.name not in (names := plugins.installed("acked.checkers")):
         raise UsageError(f"no checker is called '{asked.name}'{hint(asked.name, names)}")
@@ -253,7 +253,7 @@ def in_fuzzing() -> Mapping[str, FuzzSpec]:
     The built-in faults come first, in `FUZZ_ORDER`. Third-party faults follow, sorted by name.
     """
     found = _declared("in_fuzzing", FuzzSpec)
-    built_in = sorted(filter(ours, found), key=FUZZ_ORDER.index)
+    built_in = sorted(filter(is_built_in, found), key=FUZZ_ORDER.index)
     return {name: found[name] for name in built_in} | dict(found)
 
 
@@ -263,7 +263,7 @@ def in_matrix() -> Mapping[str, Column]:
     return _declared("in_matrix", Column)
 
 
-def ours(name: str) -> bool:
+def is_built_in(name: str) -> bool:
     """Return whether a fault is built in. A third-party fault is generated only on request."""
     return name not in plugins.third_party(_GROUP)
 
@@ -271,7 +271,7 @@ def ours(name: str) -> bool:
 def _declared(attribute: str, kind: type[Declared]) -> Mapping[str, Declared]:
     found: dict[str, Declared] = {}
     for name in plugins.installed(_GROUP):
-        with plugins.blame(f"the fault {name} cannot be loaded"):
+        with plugins.translate_errors(f"the fault {name} cannot be loaded"):
             declared = getattr(plugins.load(Fault, name), attribute)
         if isinstance(declared, kind):
             found[name] = declared

@@ -77,7 +77,7 @@ class PreconditionKind(enum.StrEnum):
     RAN = "ran"
     CAUGHT_UP = "caught-up"
     REBUILDING = "rebuilding"
-    STRUCK = "took-effect"
+    TOOK_EFFECT = "took-effect"
     NEEDED_ROOM = "needed-room"
 
 
@@ -109,7 +109,7 @@ class Precondition(Struct, frozen=True, omit_defaults=True):
     @property
     def awaited(self) -> bool:
         """Whether a step can wait for the precondition. A fault's evidence is complete only after it is healed."""
-        return self.that not in (PreconditionKind.STRUCK, PreconditionKind.NEEDED_ROOM)
+        return self.that not in (PreconditionKind.TOOK_EFFECT, PreconditionKind.NEEDED_ROOM)
 
 
 WAIT_S = 5.0
@@ -161,7 +161,7 @@ FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
 """The step of a scenario's `final_power_cut`."""
 
 
-class Asked(Struct, frozen=True, kw_only=True):
+class CheckerSpec(Struct, frozen=True, kw_only=True):
     """A checker that a scenario uses, given by its name or as `path/to/file.py:Name`, with its options."""
 
     name: str
@@ -237,7 +237,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """why the scenario is not applicable to the mode; if set, the scenario is not run and does not count"""
     generated: bool = False
     """the fuzzer chose the faults, so a fault without effect does not make the run inconclusive"""
-    checkers: tuple[Asked, ...] = ()
+    checkers: tuple[CheckerSpec, ...] = ()
     """additional checkers, with their options"""
     expect: Mapping[str, Any] = {}
     """what the run must show, beyond the guarantee of its mode"""

@@ -34,7 +34,7 @@ from harness.scenario.scenario import (
     MOST_NODES,
     NOTHING,
     ROLES,
-    Asked,
+    CheckerSpec,
     Condition,
     FaultStep,
     Precondition,
@@ -225,7 +225,7 @@ def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:
     }
 
 
-def _read_checker(validator: Validator, node: YamlNode) -> Asked:
+def _read_checker(validator: Validator, node: YamlNode) -> CheckerSpec:
     """Read `linearizable`, `./mine.py:NoGaps` or `{transactions: {consistency: serializable}}`."""
     if isinstance(node.value, str):
         name = fields.text(node)
@@ -233,7 +233,7 @@ def _read_checker(validator: Validator, node: YamlNode) -> Asked:
         (name,) = node.keys
     else:
         raise InvalidValue(f"{node} is not a checker; expected its name, or {{name: {{option: value}}}}")
-    asked = Asked(name=validator.plugin_name(name, node), options=fields.mapping(node[name]))
+    asked = CheckerSpec(name=validator.plugin_name(name, node), options=fields.mapping(node[name]))
     validator.plugin(partial(assembly.checker, asked), node, node[name])
     return asked
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
-from harness.history.record.result import RunResult, Stretch
+from harness.history.record.result import InjectionStatistics, RunResult
 from harness.history.record.summary import Comparison, MeasuredValue
 from harness.report.summary_text import milliseconds
 from harness.scenario.builtin import fault_scenarios
@@ -114,7 +114,7 @@ class _ModeRuns(Struct, frozen=True):
                 return test_case.name, result
         raise _Unmeasured(f"{name} gave no result")
 
-    def stretch(self, step: FaultStep) -> tuple[str, Stretch]:
+    def stretch(self, step: FaultStep) -> tuple[str, InjectionStatistics]:
         """Return the name of the latency test case, and the statistics of its writes during one fault step."""
         name = f"{self.mode}-{_TEST_CASE}"
         if (result := self.by_name.get(name)) is None:
@@ -141,7 +141,7 @@ def _value(measure: Callable[[_ModeRuns], MeasuredValue], runs: _ModeRuns) -> Me
 
 def _copies(runs: _ModeRuns) -> MeasuredValue:
     found = [
-        (check.statistics["fewest_disks"], check.statistics["judged"], test_case)
+        (check.statistics["fewest_disks"], check.statistics["checked"], test_case)
         for test_case, result in runs.matrix
         for check in result.checks
         if "fewest_disks" in check.statistics
@@ -168,7 +168,7 @@ def _latency(runs: _ModeRuns, step: FaultStep) -> MeasuredValue:
     return MeasuredValue(milliseconds(stretch.latency.p50), detail, name)
 
 
-def _blocked(stretch: Stretch) -> bool:
+def _blocked(stretch: InjectionStatistics) -> bool:
     """Return whether most writes got no answer, so that the median latency is unknown."""
     return 2 * stretch.acknowledged < stretch.called
 

@@ -18,13 +18,20 @@ from harness.api.system import primary_of, set_up
 from harness.errors import PluginError
 from harness.run import phases
 from harness.run.fault_coordinator import FaultCoordinator
-from harness.run.hangs import CURE
+from harness.run.hangs import HANG_ADVICE
 from harness.run.interrupts import unless
-from harness.run.status import ask, silences
+from harness.run.status import ask, describe_status_errors
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.tasks import cancel_and_wait
-from harness.verify.conformance_subject import ANSWER_S, KEY, NotTried, Subject, Wrong, describe
+from harness.verify.conformance_subject import (
+    ANSWER_S,
+    KEY,
+    AdapterError,
+    StepUnsupportedError,
+    SystemUnderTest,
+    describe,
+)
 
 BRIEF_S = 0.2
 """The time that a request is given to reach a server."""
@@ -65,7 +72,7 @@ async def check_adapter(
         cause = await alarms.get()
         raise _Alarm("not tried", cause) if isinstance(cause, str) else _Alarm("wrong", cause.description)
 
-    subject, blocked = Subject(scenario, system, cluster), None
+    subject, blocked = SystemUnderTest(scenario, system, cluster), None
     for name, step, vital in _STEPS:
         if blocked:
             yield StepResult(name, "not tried", f"{blocked} must work first")
@@ -82,7 +89,7 @@ async def check_adapter(
             result, blocked = StepResult(name, *error.args), name
         except _Missing as error:
             result = StepResult(name, "missing", str(error))
-        except (NotTried, api.MissingError) as error:
+        except (StepUnsupportedError, api.MissingError) as error:
             result, blocked = StepResult(name, "not tried", str(error)), name if vital else None
         except Exception as error:
             detail = describe(error) + _place(error, system)
@@ -102,7 +109,7 @@ def _place(error: Exception, system: System) -> str:
     return ""
 
 
-async def _start(subject: Subject) -> str:
+async def _start(subject: SystemUnderTest) -> str:
     await set_up(subject.system, subject.cluster)
     try:
         async with asyncio.timeout(subject.scenario.ready_s):
@@ -110,12 +117,14 @@ async def _start(subject: Subject) -> str:
             await subject.system.form()
             await wait_for_roles(subject.system)
         await subject.eventually(subject.find_primary, subject.scenario.ready_s)
-    except (TimeoutError, Wrong) as error:
-        raise Wrong(f"{str(error) or 'timed out'}{await silences(subject.system, subject.nodes)}") from error
+    except (TimeoutError, AdapterError) as error:
+        raise AdapterError(
+            f"{str(error) or 'timed out'}{await describe_status_errors(subject.system, subject.nodes)}"
+        ) from error
     return f"{subject.primary} is the primary"
 
 
-async def _ports(subject: Subject) -> str:
+async def _ports(subject: SystemUnderTest) -> str:
     if assembly.is_endpoints(subject.scenario.backend) or assembly.is_simulator(subject.scenario.backend):
         return "these machines have no ports to compare"
     ports = subject.system.ports
@@ -125,26 +134,26 @@ async def _ports(subject: Subject) -> str:
         own = (line.split()[3] for line in listing.stdout.decode().splitlines() if "users:" in line)
         for port in (int(address.rpartition(":")[2]) for address in own):
             if port < _FIRST_EPHEMERAL_PORT and port not in ports.values():
-                raise Wrong(f"{node} listens on port {port}, which is not among the system's `ports`")
+                raise AdapterError(f"{node} listens on port {port}, which is not among the system's `ports`")
     return f"the servers listen on no other ports than {', '.join(map(str, ports.values())) or 'none'}"
 
 
-async def _write(subject: Subject) -> str:
+async def _write(subject: SystemUnderTest) -> str:
     reply = await subject.eventually(subject.write)
     if reply.node is None:
         raise _Missing("a Reply without `node` cannot show a failover")
     return f"{reply.node} acknowledged an append"
 
 
-async def _read(subject: Subject) -> str:
+async def _read(subject: SystemUnderTest) -> str:
     value = (await subject.eventually(lambda: subject.call("get", KEY))).value
     if subject.written not in (value or ()):
-        raise Wrong(f"get returned {value!r} after the append of {subject.written}")
+        raise AdapterError(f"get returned {value!r} after the append of {subject.written}")
     await subject.eventually(subject.replicated)
     return "get sees the write, and so does peek on every node that clients can read"
 
 
-async def _lag(subject: Subject) -> str:
+async def _lag(subject: SystemUnderTest) -> str:
     before = await together(subject.system.status(node) for node in subject.nodes)
     if any(status.applied is None for status in before):
         raise _Missing("without `applied` in the status, Acked cannot wait for replicas to catch up")
@@ -153,7 +162,7 @@ async def _lag(subject: Subject) -> str:
     async def caught_up() -> int:
         applied = [each.applied or 0 for each in await together(map(subject.system.status, subject.nodes))]
         if len(set(applied)) > 1 or applied[0] <= max(each.applied or 0 for each in before):
-            raise Wrong(
+            raise AdapterError(
                 f"`applied` must grow with a write and become equal on all nodes, but it is {applied}"
             )
         return applied[0]
@@ -161,7 +170,7 @@ async def _lag(subject: Subject) -> str:
     return f"`applied` grew to {await subject.eventually(caught_up)} on every node"
 
 
-async def _cancel(subject: Subject) -> str:
+async def _cancel(subject: SystemUnderTest) -> str:
     """Cancel each type of call while it connects and while it waits for a response, as a run's timeouts do."""
 
     async def cancel_after(*waits_s: float) -> None:
@@ -185,12 +194,12 @@ async def _cancel(subject: Subject) -> str:
         await subject.settle()
     except Exception as error:
         raise PluginError(
-            f"the adapter fails after calls were cancelled ({describe(error)}). {CURE}"
+            f"the adapter fails after calls were cancelled ({describe(error)}). {HANG_ADVICE}"
         ) from error
     return "cancelled calls end, and later calls work"
 
 
-async def _waiting(subject: Subject) -> str:
+async def _waiting(subject: SystemUnderTest) -> str:
     """Pause enough replicas to block a write, and check that reads hide the write if the contract requires it."""
     contract = subject.system.contract()
     if contract.copies.count == 1 or contract.reads.visibility is api.Visibility.ON_APPLY:
@@ -226,14 +235,14 @@ async def _waiting(subject: Subject) -> str:
     if (write.exception() is None or contract.copies.degrades) and ended:
         return "the write did not wait for its copies; `acked verify` checks that"
     for (f, node), fix in itertools.compress(fixes.items(), shown):
-        raise Wrong(
+        raise AdapterError(
             f"{f} on {node} shows a write that still waits for its copies, which the contract forbids: "
             f"read only committed writes, or set {fix} in the contract"
         )
     return "no read shows a waiting write, unless the contract allows it"
 
 
-async def _write_timeout(subject: Subject) -> str:
+async def _write_timeout(subject: SystemUnderTest) -> str:
     """Check that a write to paused servers is not reported as failed if it takes effect after they resume."""
     await subject.settle()
     element = next(subject.numbers)
@@ -247,41 +256,49 @@ async def _write_timeout(subject: Subject) -> str:
     if not isinstance(outcome, BaseException):
         if not subject.system.ports:
             return "the database is embedded, so no client waits for a server"
-        raise Wrong("an append was acknowledged while all servers were stopped")
+        raise AdapterError("an append was acknowledged while all servers were stopped")
     if status is not None:
-        raise status if isinstance(status, Wrong) else Wrong("status answered for a stopped server")
+        raise (
+            status
+            if isinstance(status, AdapterError)
+            else AdapterError("status answered for a stopped server")
+        )
     if not isinstance(outcome, OperationFailed):
         return "an append to a stopped server has an unknown outcome"
     await subject.eventually(subject.write)
     if element in (await subject.eventually(lambda: subject.call("get", KEY))).value:
-        raise Wrong("an append raised OperationFailed and happened later: raise another error for a timeout")
+        raise AdapterError(
+            "an append raised OperationFailed and happened later: raise another error for a timeout"
+        )
     return "an append to a stopped server failed, and did not happen later"
 
 
-async def _resume(subject: Subject) -> str:
+async def _resume(subject: SystemUnderTest) -> str:
     try:
         await subject.settle()
     except Exception as error:
-        raise Wrong(f"the cluster fails after its servers were paused: {describe(error)}") from error
+        raise AdapterError(f"the cluster fails after its servers were paused: {describe(error)}") from error
     return "writes reach every node again"
 
 
-async def _kill(subject: Subject) -> str:
+async def _kill(subject: SystemUnderTest) -> str:
     node = subject.killed = subject.primary
     machine = subject.cluster.machines[node]
     if not isinstance(machine, api.Killable):
-        raise NotTried("these machines cannot kill processes")
+        raise StepUnsupportedError("these machines cannot kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
-        raise Wrong(f"{node} survives a kill: start the server with machine.start, and ask it for its status")
+        raise AdapterError(
+            f"{node} survives a kill: start the server with machine.start, and ask it for its status"
+        )
     (read,) = await asyncio.gather(subject.call("peek", [KEY], node=node), return_exceptions=True)
     if isinstance(read, Reply) and subject.system.ports:  # an embedded database needs no server
-        raise Wrong(
+        raise AdapterError(
             f"peek on the killed node {node} succeeded: a client of one node must read only that node"
         )
     return f"{node} does not answer after a kill"
 
 
-async def _compare(subject: Subject) -> str:
+async def _compare(subject: SystemUnderTest) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     if not plugins.implements(system, System.compare):
         raise _Missing("without `compare`, the status decides which replica is the most advanced")
@@ -290,13 +307,15 @@ async def _compare(subject: Subject) -> str:
 
     async def equal() -> str:
         if (order := await system.compare(*others[:2])) != 0:
-            raise Wrong(f"{others[0]} and {others[1]} have the same writes, but compare returned {order}")
+            raise AdapterError(
+                f"{others[0]} and {others[1]} have the same writes, but compare returned {order}"
+            )
         return f"{others[0]} and {others[1]} are equally advanced"
 
     return await subject.eventually(equal)
 
 
-async def _fail_over(subject: Subject) -> str:
+async def _fail_over(subject: SystemUnderTest) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     contract = system.contract()
     if not others or (contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others)):
@@ -309,30 +328,30 @@ async def _fail_over(subject: Subject) -> str:
         await _restart(subject, subject.killed)
     await subject.eventually(subject.find_primary)
     if contract.failover.kind is Failover.MANUAL and subject.primary != others[0]:
-        raise Wrong(f"{subject.primary} is the primary after the promotion of {others[0]}")
+        raise AdapterError(f"{subject.primary} is the primary after the promotion of {others[0]}")
     await subject.eventually(subject.write)
     return f"{subject.primary} is the primary now, and takes writes"
 
 
-async def _restart(subject: Subject, node: str) -> None:
+async def _restart(subject: SystemUnderTest, node: str) -> None:
     machine = subject.cluster.machines[node]
     if not await machine.alive():
         await subject.system.start(machine)
 
 
-async def _rejoin(subject: Subject) -> str:
+async def _rejoin(subject: SystemUnderTest) -> str:
     await _restart(subject, subject.killed)
     await subject.settle()
     return f"{subject.killed} started again, and has the newest write"
 
 
-async def _stop(subject: Subject) -> str:
+async def _stop(subject: SystemUnderTest) -> str:
     if (evidence := await _inject_and_heal(subject, "stop", _replica(subject) or subject.primary)).remark:
         raise _Missing(f"{evidence.remark}. Define `stop`, or Acked kills the server at each shutdown")
     return f"{evidence.what}. It started again, and has the newest write"
 
 
-async def _switch_over(subject: Subject) -> str:
+async def _switch_over(subject: SystemUnderTest) -> str:
     if not plugins.implements(subject.system, System.switch_over):
         return "without `switch_over`, `acked verify` offers no switchover"
     await subject.settle()
@@ -342,13 +361,13 @@ async def _switch_over(subject: Subject) -> str:
     return (await _inject_and_heal(subject, "switchover", successor)).what
 
 
-def _replica(subject: Subject) -> str | None:
+def _replica(subject: SystemUnderTest) -> str | None:
     return max(
         (node for node in subject.nodes if node != subject.primary), key=subject.is_needed, default=None
     )
 
 
-async def _inject_and_heal(subject: Subject, name: str, node: str) -> api.Evidence:
+async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
     fault, coordinator = (
         plugins.make(api.Fault, name, {}),
@@ -360,11 +379,11 @@ async def _inject_and_heal(subject: Subject, name: str, node: str) -> api.Eviden
         await fault.heal(coordinator, (node,))
     await subject.settle()
     if not evidence.shown:
-        raise Wrong(evidence.what)
+        raise AdapterError(evidence.what)
     return evidence
 
 
-async def _timeouts(subject: Subject) -> str:
+async def _timeouts(subject: SystemUnderTest) -> str:
     """Compare the declared timeouts with a measured failover. One retry allows for a split vote or a busy host."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
@@ -380,11 +399,13 @@ async def _timeouts(subject: Subject) -> str:
         else "`timeouts` has none"
     )
     if took_s > subject.failover_s or not subject.longest_timeout_s:
-        raise Wrong(f"{took}, but {declared}. Fault scenarios would end too early: declare that timeout")
+        raise AdapterError(
+            f"{took}, but {declared}. Fault scenarios would end too early: declare that timeout"
+        )
     return f"{took}, and {declared}"
 
 
-async def _time_failover(subject: Subject) -> float:
+async def _time_failover(subject: SystemUnderTest) -> float:
     """Pause the primary and time its replacement. A kill would close connections and so bypass the timeouts."""
     await subject.settle()
     loop = asyncio.get_running_loop()
@@ -396,7 +417,7 @@ async def _time_failover(subject: Subject) -> float:
             if (took_s := loop.time() - began_s) > subject.failover_s + subject.scenario.recovery_s:
                 if subject.is_needed(subject.primary):
                     raise _Missing("the other nodes are too few to replace a silent primary")
-                raise Wrong(
+                raise AdapterError(
                     f"a silent primary was not replaced within {took_s:.0f} s: "
                     f"declare the timeout in `timeouts`, "
                     "or a manual `failover` in the contract"
@@ -408,7 +429,7 @@ async def _time_failover(subject: Subject) -> float:
     return took_s
 
 
-async def _order(subject: Subject) -> str:
+async def _order(subject: SystemUnderTest) -> str:
     """Check that `compare` ranks a replica lower if it missed a write, so that Acked does not promote it."""
     system, cluster = subject.system, subject.cluster
     manual = system.contract().failover.kind is Failover.MANUAL
@@ -416,13 +437,13 @@ async def _order(subject: Subject) -> str:
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
         return "`compare` chooses no replica at a failover"
     if not isinstance(cluster, api.Switch):
-        raise NotTried("this network cannot be partitioned")
+        raise StepUnsupportedError("this network cannot be partitioned")
     behind, ahead = replicas[:2]
 
     async def ordered() -> str:
         orders = await system.compare(ahead, behind), await system.compare(behind, ahead)
         if not (orders[0] or 0) > 0 > (orders[1] or 0):
-            raise Wrong(
+            raise AdapterError(
                 f"{ahead} has a write that {behind} lacks, so compare({ahead}, {behind}) must be positive and "
                 f"compare({behind}, {ahead}) negative, but they are {orders[0]} and {orders[1]}"
             )
@@ -435,10 +456,10 @@ async def _order(subject: Subject) -> str:
             return f"no write was acknowledged without {behind}"
         return await subject.eventually(ordered)
     finally:
-        await cluster.mend("order")
+        await cluster.restore_links("order")
 
 
-async def _logs(subject: Subject) -> str:
+async def _logs(subject: SystemUnderTest) -> str:
     if not plugins.implements(subject.system, System.log_files):
         return "only the output of the processes is kept"
     machine = subject.cluster.machines[subject.primary]
@@ -449,7 +470,7 @@ async def _logs(subject: Subject) -> str:
     return f"{len(found)} of {len(paths)} log files exist"
 
 
-async def _version(subject: Subject) -> str:
+async def _version(subject: SystemUnderTest) -> str:
     if not (version := await subject.eventually(lambda: subject.system.version(subject.primary))):
         raise _Missing("without `version`, reports do not name the server's version")
     return version

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from harness import api, plugins
 from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, status_of, together
 from harness.run.hangs import Watchdog
-from harness.run.status import silences
+from harness.run.status import describe_status_errors
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
 from harness.scenario.scenario import Scenario
@@ -29,15 +29,15 @@ KEY = "l0"
 """The key of the list to which all steps append."""
 
 
-class Wrong(Exception):
+class AdapterError(Exception):
     """The adapter does not implement the interface correctly."""
 
 
-class NotTried(Exception):
+class StepUnsupportedError(Exception):
     """The backend lacks a capability that the step needs."""
 
 
-class Subject:
+class SystemUnderTest:
     """The running system, and the calls that the steps share."""
 
     def __init__(self, scenario: Scenario, system: System, cluster: Cluster) -> None:
@@ -60,7 +60,9 @@ class Subject:
             with contextlib.suppress(Exception):
                 return await attempt()
             await asyncio.sleep(0.1)
-            await silences(self.system, self.nodes)  # Refresh the node statuses, on which `route` depends.
+            await describe_status_errors(
+                self.system, self.nodes
+            )  # Refresh the node statuses, on which `route` depends.
         return await attempt()
 
     @contextlib.asynccontextmanager
@@ -77,7 +79,7 @@ class Subject:
         """Keep the processes of these nodes stopped during the block."""
         named = (self.cluster.machines[node] for node in nodes)
         if not (machines := [each for each in named if isinstance(each, api.Pausable)]):
-            raise NotTried("these machines cannot be paused")
+            raise StepUnsupportedError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
             yield
@@ -94,7 +96,7 @@ class Subject:
         async with self.client(node) as client:
             reply = await self.call_on(client, f, *args)
         if not isinstance(reply, Reply):
-            raise Wrong(f"{f} returned {reply!r}, not a Reply")
+            raise AdapterError(f"{f} returned {reply!r}, not a Reply")
         return reply
 
     async def write(self) -> Reply:
@@ -109,7 +111,9 @@ class Subject:
         except NodeError:
             return None
         except Exception as error:
-            raise Wrong(f"status must raise NodeError for a silent node, not {describe(error)}") from error
+            raise AdapterError(
+                f"status must raise NodeError for a silent node, not {describe(error)}"
+            ) from error
 
     async def find_primary(self) -> None:
         """Set `primary`. Raises Wrong unless exactly one node claims that role."""
@@ -119,7 +123,7 @@ class Subject:
         }
         primaries = [node for node, role in roles.items() if role is Role.PRIMARY]
         if len(primaries) != 1:
-            raise Wrong(
+            raise AdapterError(
                 f"one node must be primary: {', '.join(f'{n} is {role}' for n, role in roles.items())}"
             )
         self.primary = primaries[0]
@@ -130,11 +134,13 @@ class Subject:
             await self.find_primary()
             applied = [(await status_of(self.system, node)).applied for node in self.nodes]
             if len(set(applied)) > 1:
-                raise Wrong(f"`applied` must become equal on all nodes, but it is {applied}")
+                raise AdapterError(f"`applied` must become equal on all nodes, but it is {applied}")
         for node in [self.primary] if cold else self.nodes:
             value = (await self.call("peek", [KEY], node=node)).value
             if len(value) != 1 or self.written not in (value[0] or ()):
-                raise Wrong(f"peek on {node} returned {value!r}, not one list that contains {self.written}")
+                raise AdapterError(
+                    f"peek on {node} returned {value!r}, not one list that contains {self.written}"
+                )
 
     def is_needed(self, node: str) -> bool:
         """Return whether every write needs a copy on this node before it can be acknowledged."""
@@ -149,10 +155,14 @@ class Subject:
         await self.eventually(self.find_primary)
 
     async def _all_answer(self) -> None:
-        if reasons := await silences(self.system, self.nodes):
-            raise Wrong(reasons.removeprefix("; "))
+        if reasons := await describe_status_errors(self.system, self.nodes):
+            raise AdapterError(reasons.removeprefix("; "))
 
 
 def describe(error: Exception) -> str:
     """Return an error as the detail of a step."""
-    return str(error) if isinstance(error, Wrong) else f"{type(error).__name__}: {error}".removesuffix(": ")
+    return (
+        str(error)
+        if isinstance(error, AdapterError)
+        else f"{type(error).__name__}: {error}".removesuffix(": ")
+    )

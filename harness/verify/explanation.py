@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from harness.api import ConfigurableSystem, Configuration, Failover, Fix, Risk
 from harness.batch.suite import Purpose
-from harness.history.record.batch_result import Blame, ConfigAnswer, Explanation, LossesByMode, Snippet
+from harness.history.record.batch_result import ConfigAnswer, Explanation, LossCause, LossesByMode, Snippet
 from harness.history.record.run_directory import LOGS
 from harness.history.record.summary import RunSummary
 from harness.masking import Mask
@@ -136,8 +136,8 @@ class Explainer:
         file = stem + self._system.procedure(risk.fix).suffix
         return f"{describe(risk.fix)} (follow the steps in {file})"
 
-    def _describe_cause(self, risk: Risk, change: str, quote: str = "") -> Blame:
-        return Blame(
+    def _describe_cause(self, risk: Risk, change: str, quote: str = "") -> LossCause:
+        return LossCause(
             setting=self._settings.get(risk.setting, risk.setting),
             effect=risk.effect,
             log=Mask(self._cluster).text(quote)[:_LONGEST_QUOTE],

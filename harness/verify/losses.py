@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from harness.batch.conclusion import measurements
 from harness.history.record.batch_result import LossesByMode, ProbeAnswer, TestCaseResult, TestCaseState
-from harness.history.record.result import Fact
+from harness.history.record.result import PreconditionResult
 from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text
 from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS, of_system
@@ -72,12 +72,12 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
     if others := [by_name[run.test_case] for run in tests if run not in runs]:
         yield overview.describe_passes(others, "other run" if names else "run")
     yield from () if tests else [*_probed(test_cases), "no fault scenario was run"]
-    yield from overview.troubles(test_cases, "run")
+    yield from overview.describe_problems(test_cases, "run")
     made = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
     permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
     if losing := {run.scenario.mode for run in runs if run.test_case in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
-    if without_crash := [name for name, run in made.items() if run.lost and run.only_planned_work]:
+    if without_crash := [name for name, run in made.items() if run.lost and run.only_maintenance]:
         yield f"writes were lost although no machine failed: {overview.first_names(without_crash)}"
 
 
@@ -111,7 +111,7 @@ def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer
             yield found
 
 
-def _describe_wait(tried: Fact) -> str:
+def _describe_wait(tried: PreconditionResult) -> str:
     if tried.gave_up_s is not None:
         return f"gave up waiting after {tried.gave_up_s:.1f} s"
     if tried.stepped_down_s is not None:
@@ -147,7 +147,7 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
         run = test_case.example
         if run and run.lost:
             losing[name] = (
-                f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_planned_work})"
+                f"{name} ({summary_text.loss(run)}{', although no machine failed' * run.only_maintenance})"
             )
         if test_case.state is TestCaseState.FAILING:
             if not run or not run.lost or _breaks_more(run):

@@ -101,7 +101,7 @@ class Verification(ListedRuns[VerifyRun]):
 
     def conclude(self, batch: Batch) -> VerifyResult:
         """Return the result, with the comparison of modes."""
-        batch = known_bad.heed(
+        batch = known_bad.apply_known_bad_results(
             batch, {each.test_case: (each.fault, each.scenario.backend) for each in self._tests}
         )
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
@@ -119,7 +119,7 @@ class Verification(ListedRuns[VerifyRun]):
             for each in self._tests
             if each.fault in fault_scenarios.of_system(plan.system)
         }
-        if gaps := (*conclusion.nothing_asked(named, result.test_cases), *(lines if is_gap else ())):
+        if gaps := (*conclusion.gaps_if_nothing_tested(named, result.test_cases), *(lines if is_gap else ())):
             result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
         result = replace(
             result,
@@ -200,7 +200,9 @@ class Verification(ListedRuns[VerifyRun]):
                 # A single fault has a fixed length, so it would not outlast longer timeouts.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
-                yield replace(test_case, scenario=scenario, known_bad_for=matrix.guarded(scenario, column))
+                yield replace(
+                    test_case, scenario=scenario, known_bad_for=matrix.known_bad_scenario(scenario, column)
+                )
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
 
     def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:

@@ -23,7 +23,7 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
         run = replace(
             entry.summary, title=self.title or self.test_case, fault=self.fault, variant=self.variant
         )
-        return replace(entry, guards=self.known_bad_for, summary=run)
+        return replace(entry, known_bad_for=self.known_bad_for, summary=run)
 
     def announce(self) -> str:
         """Return the progress line for a run that tests a fix. Such a run prints no line when it ends."""

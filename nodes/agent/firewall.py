@@ -53,27 +53,29 @@ class ManagementPath(NamedTuple):
 class Firewall:
     """The nftables table of one host. It also implements the `Cable` of the host's machine.
 
-    `why_down` explains why the table does not exist, and is empty while it does.
+    `unavailable_reason` explains why the table does not exist, and is empty while it does.
     """
 
     def __init__(self) -> None:
         self.management: set[ManagementPath] = set()
-        self.why_down = "the firewall is not set up yet"
+        self.unavailable_reason = "the firewall is not set up yet"
         self._cuts: dict[str, set[str]] = {"from": set(), "to": set()}
         self._changing = asyncio.Lock()
 
     async def up(self, probe_port: int, everyone: Collection[str]) -> None:
-        """Create the table, or set `why_down`. `everyone` has all addresses of the cluster and its clients."""
+        """Create the table, or set `unavailable_reason`. `everyone` has the addresses of all hosts and clients."""
         if os.geteuid() != 0:
-            self.why_down = "an ordinary user cannot change the firewall: log in as root, or allow sudo"
+            self.unavailable_reason = (
+                "an ordinary user cannot change the firewall: log in as root, or allow sudo"
+            )
             return
         try:
             await self.down()
             await nft(rules(probe_port, everyone))
-            self.why_down = ""
+            self.unavailable_reason = ""
             await self._change(map(_spare, self.management))
         except AckedError as error:
-            self.why_down = str(error).partition("\n")[0]
+            self.unavailable_reason = str(error).partition("\n")[0]
 
     async def down(self) -> None:
         """Delete the table, if it exists."""
@@ -94,8 +96,8 @@ class Firewall:
 
         Return the reason if the rules could not be added, and otherwise an empty string.
         """
-        if self.why_down or group is None:
-            return self.why_down or "its control groups (cgroup v2) cannot be changed"
+        if self.unavailable_reason or group is None:
+            return self.unavailable_reason or "its control groups (cgroup v2) cannot be changed"
         own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
         added = [f"outsiders {match} reject with tcp reset" for match in own]
         added += [f"only_own {match} return" for match in own]
@@ -111,8 +113,8 @@ class Firewall:
 
     async def cut(self, incoming: Collection[str], outgoing: Collection[str]) -> None:
         """Drop the packets from and to exactly these addresses. Addresses that stay blocked keep their counts."""
-        if self.why_down:
-            raise NodeError(self.why_down)
+        if self.unavailable_reason:
+            raise NodeError(self.unavailable_reason)
         wanted = {"from": set(incoming), "to": set(outgoing)}
         async with self._changing:
             commands: list[str] = []
@@ -125,7 +127,7 @@ class Firewall:
     async def dropped(self) -> dict[str, dict[str, int]]:
         """Return how many packets were dropped `from` and `to` each address. Probes do not count."""
         counts: dict[str, dict[str, int]] = {"from": {}, "to": {}}
-        if self.why_down:
+        if self.unavailable_reason:
             return counts
         listing = json.loads(await feed("", "nft", "-j", "list", "table", "inet", TABLE))
         for entry in (entry["set"] for entry in listing["nftables"] if "set" in entry):
@@ -151,7 +153,7 @@ class Firewall:
         await self._change(orphans(_tcp_tables()))
 
     async def _change(self, commands: Iterable[str]) -> None:
-        if not self.why_down:
+        if not self.unavailable_reason:
             async with self._changing:
                 await nft(*commands)
 

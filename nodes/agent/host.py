@@ -294,15 +294,15 @@ class HostService:
         for path in list(firewall.management):  # the harness may reconnect from the clients' address
             await firewall.spare(path._replace(address=spec["clients"]))
         await firewall.up(spec["probe_port"], spec["everyone"])
-        if firewall.why_down:
-            missing["Switch"] = firewall.why_down
-            missing.setdefault("PowerControl", firewall.why_down)
+        if firewall.unavailable_reason:
+            missing["Switch"] = firewall.unavailable_reason
+            missing.setdefault("PowerControl", firewall.unavailable_reason)
         software = self._directory / "software"
         software.mkdir(parents=True, exist_ok=True)
         self.machine = MachineService(
             spec["name"],
             disk,
-            None if firewall.why_down else firewall,
+            None if firewall.unavailable_reason else firewall,
             limit_output(self._emit, spec["log_limit_mb"]),
             namespaces=() if os.geteuid() == 0 else ("--user", "--map-root-user"),
             mounts=[files.mount_script(software, files.SOFTWARE_POINT)],
@@ -359,7 +359,7 @@ class HostService:
             await self.machine.processes.resume()
             await self.machine.cut_power()
             await asyncio.to_thread(self.injectors.close)
-        if not self.firewall.why_down:
+        if not self.firewall.unavailable_reason:
             await self.firewall.down()
 
     def _choose_disk(self, device: str, size_mb: int) -> tuple[DataDisk, dict[str, str]]:

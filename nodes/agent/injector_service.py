@@ -71,12 +71,12 @@ class Injectors:
         """Start a disk fault."""
         await self._run(lambda: self._disk.break_disk(self._machine.root(), key, fault, amount))
 
-    async def mend_disk(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         """End a disk fault, and return False if another key keeps it active. A power cut ends all disk faults."""
         machine = self._machine
-        return await self._run(lambda: not machine.hardware.boot or self._disk.mend_disk(machine.root(), key))
+        return await self._run(lambda: not machine.hardware.boot or self._disk.heal_disk(machine.root(), key))
 
-    async def disk_bites(self) -> dict[str, int]:
+    async def disk_fault_counts(self) -> dict[str, int]:
         """Return how often each disk fault has had an effect."""
         return await self._run(self._disk.effect_counts)
 

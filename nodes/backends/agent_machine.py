@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from harness.api.injection import Stall
-from harness.api.machine import ClusterConfig, Completed, OnLine
+from harness.api.machine import ClusterConfig, CommandResult, OnLine
 from harness.errors import DirectoryError, NodeError
 from harness.files import claim
 from harness.randomness import Draws, derive
@@ -60,12 +60,12 @@ class AgentMachine:
         stdin: bytes = b"",
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
-    ) -> Completed:
+    ) -> CommandResult:
         """Run a command with PATH, HOME, LANG and `env`. Do not wait for a daemon that the command starts."""
         status, stdout, stderr = await self.service.processes.run(
             list(argv), stdin, dict(env or {}), timeout_s=timeout_s
         )
-        return Completed(returncode=status, stdout=stdout, stderr=stderr)
+        return CommandResult(returncode=status, stdout=stdout, stderr=stderr)
 
     async def start(
         self,

@@ -142,7 +142,7 @@ class PacketNetwork:
         for source, target in links:
             self.between(source, target).cuts.add(key)
 
-    async def mend(self, key: str) -> None:
+    async def restore_links(self, key: str) -> None:
         for link in self._links.values():
             link.cuts.discard(key)
 
@@ -186,7 +186,7 @@ class KeyedSwitch(ABC):
         self._cuts[key] = self._cuts.get(key, frozenset()) | frozenset(links)
         await run_to_completion(self._update())
 
-    async def mend(self, key: str) -> None:
+    async def restore_links(self, key: str) -> None:
         self._cuts.pop(key, None)
         await run_to_completion(self._update())
 

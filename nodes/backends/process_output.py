@@ -151,7 +151,7 @@ class LogStream:
             self._log = None
 
 
-def reason_among(lines: Sequence[str]) -> str:
+def find_exit_reason(lines: Sequence[str]) -> str:
     """Return the line that best explains why a server exited. The last line often only states that it exited."""
     unindented = [line for line in reversed(lines) if not line.startswith(" ")]
     found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
@@ -206,7 +206,7 @@ class ProcessHandle:
     def reason(self) -> str:
         """Return the output line that best explains the exit. After SIGKILL, that is the last error line."""
         out, err = self.streams
-        return err.last_line if self.returncode == KILLED else reason_among([*out.lines, *err.lines])
+        return err.last_line if self.returncode == KILLED else find_exit_reason([*out.lines, *err.lines])
 
     def on_exit(self, status: int) -> None:
         """Record the exit status."""
@@ -253,8 +253,8 @@ class ProcessTable:
                     self._report(process.name, status, process.reason(), self._log(process.name))
             case {"event": "lost", "text": text}:
                 self._report(MACHINE, KILLED, text, "")
-            case {"event": "port_conflict", "text": text} if self._config.on_stranger:
-                self._config.on_stranger(text)
+            case {"event": "port_conflict", "text": text} if self._config.on_port_conflict:
+                self._config.on_port_conflict(text)
 
     def abandon(self) -> None:
         """Count all processes as killed, because the machine's host is gone."""

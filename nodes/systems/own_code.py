@@ -43,7 +43,7 @@ async def _unpack(package: source_code.Package, machine: Machine) -> None:
     await output_of(machine, *interpreter.command(*unpack, imports=Imports.NOTHING, python=machine.python))
 
 
-class KeptConnections:
+class ConnectionPool:
     """A connection pool that sends requests to nodes, and reuses each connection for the same node.
 
     If `greet` is given, it is called on each new connection before the first request.

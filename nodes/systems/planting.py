@@ -17,7 +17,7 @@ class EditError(Exception):
     """An edit no longer matches the source code. The definition of the planted bug must be updated."""
 
 
-def changed(text: str, edit: Edit) -> str:
+def apply_edit(text: str, edit: Edit) -> str:
     """Apply an edit to a module's text. Raises EditError unless `before` occurs exactly once."""
     found = text.count(edit.before)
     if found != 1:
@@ -42,13 +42,13 @@ def source_tree(bug: Bug) -> Path:
         if not path.is_file():
             raise EditError(f"{bug.name}: nodes/{packages[0]} has no {edit.module}")
         try:
-            path.write_text(changed(path.read_text(), edit))
+            path.write_text(apply_edit(path.read_text(), edit))
         except EditError as error:
             raise EditError(f"{bug.name}: {error}") from error
     return directory
 
 
 @cache
-def code_of(name: str) -> str:
+def source_with_bug(name: str) -> str:
     """Return the directory of the source code with the bug `name`. The first call creates the directory."""
     return str(source_tree(bugs.BUGS.get(name) or BUGS[name]))

@@ -17,7 +17,6 @@ from harness.api import (
     Applied,
     Cluster,
     Contract,
-    Control,
     Damaged,
     Degraded,
     Draws,
@@ -25,6 +24,7 @@ from harness.api import (
     Elected,
     Failover,
     IsolationLevel,
+    KnownBadConfiguration,
     Machine,
     Mode,
     NodeError,
@@ -37,6 +37,7 @@ from harness.api import (
     Role,
     SettingError,
     Setup,
+    SetupConstraints,
     Started,
     SteppedDown,
     Stored,
@@ -46,7 +47,6 @@ from harness.api import (
     Truncated,
     Visibility,
     Waiting,
-    Wanted,
     contract_for,
 )
 from nodes.reference import bugs
@@ -54,7 +54,7 @@ from nodes.reference.client import Address, RefusedError, StoreClient, UnknownEr
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
 from nodes.source_code import OWN_CODE, load
 from nodes.systems import own_code, planting
-from nodes.systems.own_code import KeptConnections
+from nodes.systems.own_code import ConnectionPool
 
 _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
 """Alternative pairs of lease and election timeout: fast, almost equal, and slow."""
@@ -84,11 +84,11 @@ LOW_LIMIT_CHANCE = 0.25
 """The probability that each of these limits is lowered."""
 
 LONG_TIMEOUT_CHANCE = 0.15
-PATIENCE_MS = 2500
+LONG_TIMEOUT_MS = 2500
 """The probability and the value of a client timeout that is long enough to wait for slow disks and nodes."""
 
 
-def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
+def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
     """Generate the nodes, settings and load of one scenario."""
     nodes = wanted.nodes or max(_nodes(draws, wanted), wanted.settings.get("k", 1) + 1)
     settings = {**_settings(draws, nodes, wanted), **wanted.settings}
@@ -96,7 +96,7 @@ def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
         nodes = 3
         settings.pop("k", None)
     if _biased_chance(draws, wanted, LONG_TIMEOUT_CHANCE, Effect.SLOWED):
-        settings.setdefault("timeout_ms", PATIENCE_MS)
+        settings.setdefault("timeout_ms", LONG_TIMEOUT_MS)
     pace, quiet_s = draws.choice(_PACES)
     return Setup(
         nodes=nodes,
@@ -110,12 +110,12 @@ def draw_setup(draws: Draws, wanted: Wanted) -> Setup:
     )
 
 
-def _biased_chance(draws: Draws, wanted: Wanted, probability: float, *effects: Effect) -> bool:
+def _biased_chance(draws: Draws, wanted: SetupConstraints, probability: float, *effects: Effect) -> bool:
     """Return True with this probability, or 2.5 times as often if a fault may have one of the effects."""
     return draws.chance(probability * (1 if wanted.effects.isdisjoint(effects) else 2.5))
 
 
-def _reads(draws: Draws, wanted: Wanted) -> dict[str, Any]:
+def _reads(draws: Draws, wanted: SetupConstraints) -> dict[str, Any]:
     many = _biased_chance(draws, wanted, 0.3, Effect.PAUSED, Effect.CLOCK_CHANGED)
     options: dict[str, Any] = {"reads": 0.4 if many else draws.choice((0.1, 0.2))}
     options["replica_reads"] = draws.choice((0.25, 0.6))
@@ -124,13 +124,13 @@ def _reads(draws: Draws, wanted: Wanted) -> dict[str, Any]:
     return options
 
 
-def _keys(draws: Draws, wanted: Wanted) -> dict[str, Any]:
+def _keys(draws: Draws, wanted: SetupConstraints) -> dict[str, Any]:
     """Give some scenarios keys so long that a log entry spans disk sectors."""
     long = _biased_chance(draws, wanted, 0.2, Effect.MEMORY_LOST, Effect.DISK_FAILED)
     return {"key_bytes": draws.choice((300, 700))} if long else {}
 
 
-def _nodes(draws: Draws, wanted: Wanted) -> int:
+def _nodes(draws: Draws, wanted: SetupConstraints) -> int:
     least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(wanted.mode, 2)
     return (
         5
@@ -139,7 +139,7 @@ def _nodes(draws: Draws, wanted: Wanted) -> int:
     )
 
 
-def _settings(draws: Draws, nodes: int, wanted: Wanted) -> dict[str, Any]:
+def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, Any]:
     mode = wanted.mode
     settings: dict[str, Any] = {
         "segment_kb": draws.choice((4, 16)),
@@ -252,7 +252,10 @@ class ReferenceSystem(System):
     simulated_program = "nodes.reference"
     examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
-    controls = (Control("primary-destroyed", Mode.ASYNC), Control("primary-isolated", Mode.ASYNC))
+    known_bad_configurations = (
+        KnownBadConfiguration("primary-destroyed", Mode.ASYNC),
+        KnownBadConfiguration("primary-isolated", Mode.ASYNC),
+    )
     unsafe_settings = ("code",)
     crash_settings: Mapping[str, Any] = {"segment_kb": 16}
     probe_settings: Mapping[str, Any] = {"timeout_ms": 10_000}
@@ -271,7 +274,7 @@ class ReferenceSystem(System):
         self._failover, self._timeout_s = options.failover, options.timeout_ms / 1000
         self._data = config.nodes[:-1] if self._failover is Failover.WITNESS else config.nodes
         self._addresses: dict[str, Address] = {}
-        self._connections = KeptConnections()
+        self._connections = ConnectionPool()
         members = [
             Member(name=name, host="-", port=self.ports["store"], witness=name not in self._data)
             for name in config.nodes
@@ -409,7 +412,7 @@ class ReferenceSystem(System):
 
     def _code(self) -> str:
         if bug := self._settings.get("bug"):
-            return planting.code_of(bug)
+            return planting.source_with_bug(bug)
         return str(self._settings.get("code") or OWN_CODE)
 
     async def _status(self, node: str) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from checkers.consistency.convergence import Convergence
 from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
-from harness.analysis.grouping import fold
+from harness.analysis.grouping import group_findings
 from harness.api.checker import RecordedRun
 from harness.api.contract import Mode, contract_for
 from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
@@ -138,7 +138,7 @@ def check_history(path: Path, count: int, name: str) -> None:
         if kind.__name__ == {"Blind": "Durability", "Stalled": "CopiesAtAck"}.get(name, name)
     )()
     before = time.monotonic()
-    (result,), _ = fold([checker.check(run)])
+    (result,), _ = group_findings([checker.check(run)])
     took = time.monotonic() - before
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     print(

@@ -21,7 +21,7 @@ from harness.report import run_page
 def measure(directory: Path) -> tuple[int, int, float]:
     """Return the acknowledged writes of a run, the peak memory in bytes, and the CPU time in seconds."""
     recording = Recording(directory)
-    result = run_analysis.analyse(recording)
+    result = run_analysis.analyze(recording)
     page = run_page.render_run(run_page.load(recording))
     peak_bytes, cpu_s = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024, time.process_time()
     print(

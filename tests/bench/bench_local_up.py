@@ -41,7 +41,7 @@ async def one_round(times: Times, machines: int, directory: Path) -> None:
     await times.of("resume", n1.resume())
     await times.of("cut a link", cluster.cut("key", [("n1", "n2")]))
     await times.of("read counters", cluster.dropped())
-    await times.of("heal a link", cluster.mend("key"))
+    await times.of("heal a link", cluster.restore_links("key"))
     await times.of("probe the network", cluster.reach("n1", "n2"))
     await times.of("kill", n1.kill())
     if "PowerControl" not in cluster.missing:

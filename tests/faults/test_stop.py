@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 
 from checkers.evidence.text import fault_step
-from faults.base import revive
-from faults.disk import revive_or_replace
+from faults.base import ensure_running
+from faults.disk import restart_or_replace_disk
 from faults.power import PowerCut
 from faults.process import Kill, Stop
 from harness.api import Effect, Injection, Machine, System, UnexpectedExit
@@ -87,7 +87,7 @@ def test_a_coordinator_outlives_the_fault_and_its_heal(tmp_path: Path) -> None:
 async def ends_beside_its_coordinator(cluster: LocalCluster) -> None:
     world, system = await started(cluster, "exit 0", "server")
     coordinator = await cluster.machines["n1"].start("coordinator", ["sleep", "600"])
-    for restart in (revive, revive_or_replace):
+    for restart in (ensure_running, restart_or_replace_disk):
         await cluster.machines["n1"].find_processes("server", kill=True)
         with mock.patch("faults.disk.status_of"):
             assert (await restart(world, "n1")).shown

@@ -22,7 +22,9 @@ def test_a_link_into_a_hidden_directory_is_hidden(tmp_path: Path) -> None:
 
 def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
     scenario = Scenario(name="mine", mode="sync", backend="local", system="/run/job/mine.py:Mine")
-    with pytest.raises(UsageError, match="/run/job is not visible on the machines, which have their own /run"):
+    with pytest.raises(
+        UsageError, match="/run/job is not visible on the machines, which have their own /run"
+    ):
         assembly.backend(scenario)
 
 

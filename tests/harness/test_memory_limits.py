@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from harness import host
-from harness.analysis.checking import ran_out
+from harness.analysis.checking import is_out_of_memory
 from harness.cli import command_line
 
 pytestmark = pytest.mark.slow
@@ -54,4 +54,4 @@ def test_a_run_whose_history_does_not_fit_is_inconclusive(tmp_path, monkeypatch)
     ],
 )
 def test_out_of_memory_errors_are_distinguished_from_other_errors(error: Exception, expected: bool) -> None:
-    assert ran_out(error) is expected
+    assert is_out_of_memory(error) is expected

@@ -11,7 +11,7 @@ from harness.batch import batch_directory
 from harness.batch.records import Batch, BatchRecord, JournalEntry, NightlyTestCase
 from harness.history.record.batch_result import BATCH_FILE
 from harness.history.record.result import RootCause, RunResult
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.nightly.history import NightlyHistory, history_of
 from harness.report import batch_report
 from harness.verdict import Verdict
@@ -52,7 +52,7 @@ def run(
         for v, key in found
     )
     more.setdefault("verdict", found[0][0] if found else Verdict.PASSED)
-    summary = summarise(
+    summary = summarize(
         RunResult(name=name, mode="sync", system="db", seed=seed, causes=causes, **more), directory=directory
     )
     return JournalEntry(test_case=name, started=day(on), seconds=seconds, hung=hung, summary=summary)

@@ -13,7 +13,7 @@ def received_by(receiver: Receiver) -> Iterator[None]:
     """Send the process's signals to `receiver` inside the block, and restore their handlers afterwards."""
     former = {number: signal.getsignal(number) for number in signals.SIGNALS}
     signals.take()
-    signals.give(receiver)
+    signals.set_receiver(receiver)
     try:
         yield
     finally:

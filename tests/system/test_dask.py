@@ -19,7 +19,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.simulation import SimulationReply, SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.batch.workers import DaskWorkers
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
 from tests.support.waiting import wait_until
@@ -101,7 +101,7 @@ def test_a_run_that_is_queued_in_the_cluster_does_not_count_as_hung(tmp_path: Pa
     class Busy:
         async def simulate(self, request: SimulationRequest) -> SimulationReply:
             await asyncio.sleep(2 * request.limit_s)
-            return SimulationReply(summary=summarise(unchecked_result(SHORT), directory=None))
+            return SimulationReply(summary=summarize(unchecked_result(SHORT), directory=None))
 
     planned = PlannedRun(name="a", test_case="a", scenario=SHORT, limit_s=0.01)
     assert not asyncio.run(Attempts(Interrupts(), remote=Busy()).make(planned, tmp_path / "a", math.inf)).hung
@@ -110,7 +110,7 @@ def test_a_run_that_is_queued_in_the_cluster_does_not_count_as_hung(tmp_path: Pa
 @pytest.mark.parametrize("name", ["../outside", "{place}/outside"])
 def test_a_worker_cannot_write_outside_the_directory_of_its_run(tmp_path: Path, name: str) -> None:
     reply = SimulationReply(
-        summary=summarise(unchecked_result(SHORT), directory=None), files={name.format(place=tmp_path): b""}
+        summary=summarize(unchecked_result(SHORT), directory=None), files={name.format(place=tmp_path): b""}
     )
 
     class Hostile:

@@ -60,7 +60,7 @@ def command(
     trust: bool,
     as_json: bool,
 ) -> int:
-    patterns = log_patterns.compiled(log_pattern)
+    patterns = log_patterns.compile_patterns(log_pattern)
     run = steps.open_run(path, trust=trust)
     if (run.directory / BATCH_FILE).is_file():
         if time_limit_s or memory_limit_mb or patterns:
@@ -75,7 +75,7 @@ def command(
             f"unless that is `acked nightly`, add --resume {run.directory}"
         )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
-    result = run_analysis.analyse(run, limits=limits)
+    result = run_analysis.analyze(run, limits=limits)
     if patterns:
         check = log_patterns.search(log_patterns.logs_of_run(run.directory), patterns, run.mask)
         result = run_analysis.with_checks(result, [check])

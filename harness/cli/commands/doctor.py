@@ -20,7 +20,7 @@ from harness.api.machine import Check
 from harness.api.system import System
 from harness.batch.availability import trial_directory
 from harness.cli import options
-from harness.cli.display import Coloured, Display, print_result
+from harness.cli.display import Colored, Display, print_result
 from harness.errors import AckedError
 from harness.files import Scratch
 from harness.installation import pip_command
@@ -43,7 +43,7 @@ def command(*, results: Path, as_json: bool) -> int:
         checks.append(check)
         if not as_json:
             severity = Verdict.FAILED if check.needed else Verdict.INCONCLUSIVE
-            state = Coloured("ok      ", Verdict.PASSED) if check.ok else Coloured("missing ", severity)
+            state = Colored("ok      ", Verdict.PASSED) if check.ok else Colored("missing ", severity)
             display.say(state, f" {check.what:<14} {' '.join(check.detail.split())}")
     missing = [check for check in checks if not check.ok]
     if needed := ", ".join(check.what for check in missing if check.needed):
@@ -83,7 +83,7 @@ def _systems() -> Iterator[Check]:
     for name in plugins.installed("acked.systems"):
         parts: list[Check] = list(plugins.import_builtin("find-servers")(name))
         try:
-            with plugins.blame("it cannot be loaded"):
+            with plugins.translate_errors("it cannot be loaded"):
                 plugins.load(System, name)
         except AckedError as error:
             parts.insert(0, Check(name, False, str(error)))

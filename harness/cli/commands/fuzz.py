@@ -45,7 +45,9 @@ REAL_SEEDS = 20
 def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) -> int:
     system = batch.system or scenario.DEFAULT_SYSTEM
     backend = batch.backend or scenario.DEFAULT_BACKEND
-    batch, _ = batches.with_answers(batch, system=system, backend=backend, nodes=what["nodes"] or NODES)
+    batch, _ = batches.with_server_settings(
+        batch, system=system, backend=backend, nodes=what["nodes"] or NODES
+    )
     fuzz_target = target.fuzz_target(system=system, backend=batch.backend, changes=batch.changes, **what)
     batches.check_backend(fuzz_target.backend, batch)
     fuzz_target = availability.fit(fuzz_target, what["faults"])

@@ -18,7 +18,7 @@ import msgspec
 
 from harness.api.options import OptionField
 from harness.cli import catalog, options
-from harness.cli.catalog import SYSTEM, CatalogueEntry
+from harness.cli.catalog import SYSTEM, CatalogEntry
 from harness.cli.display import print_result
 
 
@@ -35,7 +35,7 @@ def command(*, kind: str, name: str | None, as_json: bool) -> None:
         print_result({kind: entries}, lines, as_json=as_json)
 
 
-def _overview(listed: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
+def _overview(listed: str, entries: Sequence[CatalogEntry]) -> Iterator[str]:
     for entry in entries:
         backends = [
             backend + "?" * (not each.works)
@@ -58,7 +58,7 @@ def _overview(listed: str, entries: Sequence[CatalogueEntry]) -> Iterator[str]:
     yield f"`acked list {listed} NAME` shows the details."
 
 
-def _details(entry: CatalogueEntry) -> Iterator[str]:
+def _details(entry: CatalogEntry) -> Iterator[str]:
     yield entry.name
     yield from (f"  {paragraph}" for paragraph in entry.description)
     words = {True: "works", False: "not here: ", None: "perhaps: "}

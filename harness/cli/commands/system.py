@@ -14,7 +14,7 @@ import click
 from harness import files, masking, plugins
 from harness.api import Cluster, ClusterConfig, System, UnexpectedExit
 from harness.cli import batch_options, options, steps
-from harness.cli.display import Coloured, Display, print_result, say
+from harness.cli.display import Colored, Display, print_result, say
 from harness.errors import UsageError
 from harness.run import lifecycle
 from harness.scenario import assembly, overrides, scenario_file
@@ -118,7 +118,7 @@ def check(
         ip=scenario.ip,
         disk_mb=assembly.disk_mb(scenario, system),
         ports=system.ports,
-        on_stranger=alarms.put_nowait,
+        on_port_conflict=alarms.put_nowait,
         on_unexpected_exit=alarms.put_nowait,
     )
 
@@ -160,6 +160,6 @@ async def _run_steps(
             teardown.enter_context(masking.withhold())
         async for each in conformance.check_adapter(scenario, system, cluster, alarms):
             checked.append(each)
-            state = Coloured(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.PASSED))
+            state = Colored(f"{each.state:<10}", _VERDICTS.get(each.state, Verdict.PASSED))
             display.say(state, f"{each.step:<10} {each.detail}")
     return checked

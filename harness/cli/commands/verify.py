@@ -83,7 +83,7 @@ def command(
     plan, outline = matrix.fit_to_backends(asked, configured=batch.configured)
     plan = replace(plan, time_limit_s=time_limit_s or plan.time_limit_s)
     try:
-        batch, cluster = batches.with_answers(
+        batch, cluster = batches.with_server_settings(
             batch, system=plan.system, backend=plan.backends[0], nodes=plan.nodes
         )
         if cluster:

@@ -154,7 +154,7 @@ class ProbeAnswer(Struct, frozen=True, kw_only=True):
     gave_up_s: float | None = None
 
 
-class Blame(Struct, frozen=True, kw_only=True):
+class LossCause(Struct, frozen=True, kw_only=True):
     """One cause of a loss in a user's configuration."""
 
     setting: str
@@ -176,7 +176,7 @@ class Explanation(Struct, frozen=True, kw_only=True):
     lost: int | None
     too_few_copies: bool
     outcome: str
-    causes: tuple[Blame, ...]
+    causes: tuple[LossCause, ...]
     trial: str
     trial_directory: str | None
 

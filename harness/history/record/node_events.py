@@ -28,7 +28,7 @@ from harness.api.machine import LOG_LIMIT_MB, ClockSample
 from harness.api.system import System
 from harness.errors import DamagedError, DirectoryError
 from harness.history import json_lines
-from harness.history.history import Origin, Whole
+from harness.history.history import Int64, Origin
 from harness.history.recorder import LineFile, Spool
 
 DIRECTORY = "evidence"
@@ -39,20 +39,20 @@ NEAR = 0.8
 """The recorder warns when a file reaches this fraction of its limit."""
 
 
-class ReportLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NodeOutputLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One line of a node's output, which arrived at `recv` nanoseconds since the origin.
 
     `exact` means that the line arrived without delay, so `recv` replaces the node's own time. A record with `cut`
     marks the point at which the file reached its size limit.
     """
 
-    recv: Whole
+    recv: Int64
     line: str
     exact: bool = False
     cut: bool = False
 
 
-class Reported(NamedTuple):
+class RecordedEvents(NamedTuple):
     """The node events of a recorded run."""
 
     events: tuple[NodeEvent, ...] = ()
@@ -115,9 +115,11 @@ class EvidenceRecorder:
         if file is None or node in self.cut:
             return
         text = line.decode("utf-8", "backslashreplace")
-        heard = self._encode(ReportLine(recv=monotonic_ns - self._origin_ns, line=text, exact=self._exact))
+        heard = self._encode(
+            NodeOutputLine(recv=monotonic_ns - self._origin_ns, line=text, exact=self._exact)
+        )
         if self._limited and not self._has_room(node, len(heard) + 1):
-            heard = self._encode(ReportLine(recv=monotonic_ns - self._origin_ns, line="", cut=True))
+            heard = self._encode(NodeOutputLine(recv=monotonic_ns - self._origin_ns, line="", cut=True))
             self.cut.add(node)
         try:
             file.append(heard)
@@ -156,32 +158,32 @@ def files(directory: Path) -> Sequence[Path]:
     return [path for path in everything if not path.name.endswith(_CLOCK) and not path.is_symlink()]
 
 
-def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> Reported:
+def read(directory: Path, nodes: tuple[str, ...], system: System, origin: Origin) -> RecordedEvents:
     """Return the node events of a recorded run. There are none if the system reports none or a file is full.
 
     Times are converted to the harness's clock, and the events of each node keep their order. An incomplete last
     line is ignored, and other damage raises DamagedError.
     """
     if not plugins.implements(system, System.report):
-        return Reported()
+        return RecordedEvents()
     of_nodes = [_of_node(directory, node, system, origin) for node in nodes]
     events = sorted((event for reported in of_nodes for event in reported.events), key=attrgetter("at_ns"))
     errors_ns = sorted(reported.clock_error_ns for reported in of_nodes)
     if (cut_ns := min((each.cut_ns for each in of_nodes if each.cut_ns is not None), default=None)) is None:
-        return Reported(tuple(events), sum(errors_ns[-2:]), complete=True)
+        return RecordedEvents(tuple(events), sum(errors_ns[-2:]), complete=True)
     before_cut = tuple(event for event in events if event.at_ns < cut_ns)
-    return Reported(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)
+    return RecordedEvents(clock_error_ns=sum(errors_ns[-2:]), cut_ns=cut_ns, before_cut=before_cut)
 
 
-def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Reported:
+def _of_node(directory: Path, node: str, system: System, origin: Origin) -> RecordedEvents:
     path, clock = directory / DIRECTORY / f"{node}.jsonl", directory / DIRECTORY / f"{node}{_CLOCK}"
     samples = [sample for _, sample in json_lines.read(clock, ClockSample)] if clock.exists() else []
     alignment = Alignments(samples) if samples else None
     events: list[NodeEvent] = []
     last_ns, worst_ns = -1 << 62, 0
-    for number, heard in json_lines.read(path, ReportLine):
+    for number, heard in json_lines.read(path, NodeOutputLine):
         if heard.cut:
-            return Reported(tuple(events), worst_ns, cut_ns=heard.recv)
+            return RecordedEvents(tuple(events), worst_ns, cut_ns=heard.recv)
         try:
             event = system.report(node, heard.line.encode(), origin.monotonic_ns)
         except Exception as error:
@@ -196,7 +198,7 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Repo
             at_ns = last_ns = max(last_ns, min(aligned_ns, heard.recv))
             worst_ns = max(worst_ns, error_ns)
         events.append(event if at_ns == event.at_ns else replace(event, at_ns=at_ns))
-    return Reported(tuple(events), worst_ns, complete=True)
+    return RecordedEvents(tuple(events), worst_ns, complete=True)
 
 
 DRIFT_PPM = 600

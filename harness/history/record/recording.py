@@ -73,13 +73,13 @@ class Recording:
     @cached_property
     def system(self) -> System:
         """The system under test."""
-        with self.blaming_scenario():
+        with self.explain_setting_errors():
             return assembly.system(self.scenario)
 
     @cached_property
     def workload(self) -> Workload:
         """The workload of the clients."""
-        with self.blaming_scenario():
+        with self.explain_setting_errors():
             return assembly.workload(self.scenario)
 
     @cached_property
@@ -109,7 +109,7 @@ class Recording:
         return read_injections(self.directory / INJECTIONS_FILE)
 
     @cached_property
-    def reports(self) -> node_events.Reported:
+    def reports(self) -> node_events.RecordedEvents:
         """The events that the nodes reported. The secrets in their reasons are masked."""
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
@@ -132,7 +132,7 @@ class Recording:
             raise UsageError(f"{self.directory}: names code that runs only with --trust: {', '.join(files)}")
 
     @contextlib.contextmanager
-    def blaming_scenario(self) -> Iterator[None]:
+    def explain_setting_errors(self) -> Iterator[None]:
         """Turn a SettingError into a UsageError that names the scenario's file."""
         try:
             yield

@@ -11,7 +11,7 @@ from harness.api.contract import Guarantee
 from harness.api.injection import Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.system import ServerOrigin
-from harness.history.history import Whole
+from harness.history.history import Int64
 from harness.text import lost_of
 from harness.verdict import Verdict
 
@@ -47,16 +47,16 @@ class RootCause(Struct, frozen=True, kw_only=True):
     """The acknowledged writes that were lost through this cause."""
     lost_write: int | None = None
     """The id of one of those writes. It differs from `operation` if the steps are about a write that survived."""
-    lost_ns: Whole | None = None
+    lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
 
 
-def gravest_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
+def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
     """Return the title of the first cause with this verdict."""
     return next((cause.title for cause in causes if cause.verdict is verdict), "no cause was recorded")
 
 
-def packed(ids: Iterable[int]) -> str:
+def format_ids(ids: Iterable[int]) -> str:
     """Format ids as ranges, such as "4-9,11". Negative ids, which stand for initial contents, are omitted."""
     found = {each for each in ids if each >= 0}
     firsts = sorted(each for each in found if each - 1 not in found)
@@ -90,7 +90,7 @@ class Latency(Struct, frozen=True, kw_only=True):
     p99: float | None = None
 
 
-class Stretch(Struct, frozen=True, kw_only=True):
+class InjectionStatistics(Struct, frozen=True, kw_only=True):
     """Statistics of the writes that clients called during a named injection.
 
     A write counts as `acknowledged` only if its answer also arrived during the injection.
@@ -144,7 +144,7 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     """No replica was safe to promote, so the operator waited for the old primary. That promotion is in no list."""
 
 
-class Fact(Struct, frozen=True, kw_only=True):
+class PreconditionResult(Struct, frozen=True, kw_only=True):
     """Whether a run met one of its scenario's preconditions."""
 
     that: str
@@ -201,7 +201,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     latency: Latency = Latency()
     saturation: Saturation | None = None
     """None if the harness kept up, and in a simulation."""
-    stretches: tuple[Stretch, ...] = ()
+    stretches: tuple[InjectionStatistics, ...] = ()
     """Empty unless the scenario names an injection."""
     measurement: Measurement | None = None
     """What an acknowledgement waits for, if the run is a probe."""
@@ -209,7 +209,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
     injections: tuple[Injection, ...] = ()
-    preconditions: tuple[Fact, ...] = ()
+    preconditions: tuple[PreconditionResult, ...] = ()
     skipped: str | None = None
     """Why the run was skipped, such as a missing capability."""
     applies: bool = True
@@ -228,7 +228,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     def headline(self) -> str:
         """The finding in one line, without the verdict."""
         if self.verdict is Verdict.FAILED:
-            return _forbidden(self) if self.forbidden else gravest_title(self.verdict, self.causes)
+            return _forbidden(self) if self.forbidden else first_cause_title(self.verdict, self.causes)
         if self.error:
             return self.error.strip().partition("\n")[0]
         if self.skipped:
@@ -241,7 +241,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
             return "the run was interrupted" + ("" if self.checks else " before it could be checked")
         if not self.checks:
             return "the run ended before it could be checked"
-        return gravest_title(self.verdict, self.causes)
+        return first_cause_title(self.verdict, self.causes)
 
 
 def _forbidden(result: RunResult) -> str:

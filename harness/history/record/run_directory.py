@@ -197,7 +197,7 @@ def describe(seed: int, command: Sequence[str], started: datetime) -> RunInfo:
     """Describe this host and the installed versions."""
     return RunInfo(
         acked=metadata.version("acked"),
-        commit=of_acked(),
+        commit=acked_commit(),
         python=platform.python_version(),
         kernel=f"{platform.system()} {platform.release()}",
         distribution=_distribution(),
@@ -263,7 +263,7 @@ _STATUS = ("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch",
 _DIFF = ("git", "--no-optional-locks", "diff-index", "--patch", "--binary", "--submodule=diff", "HEAD", "--")
 
 
-def of_checkout(directory: Path) -> str:
+def checkout_commit(directory: Path) -> str:
     """Return the commit of the Git checkout that contains `directory`, or "" if there is no checkout.
 
     If there are uncommitted changes, "-dirty-" and a hash of the changes are appended.
@@ -283,10 +283,10 @@ def of_checkout(directory: Path) -> str:
 
 
 @functools.cache
-def of_acked() -> str:
+def acked_commit() -> str:
     """Return the commit that Acked runs from or was installed from, or "" for a release."""
     top = Path(__file__).parents[3]
     if (top / ".git").exists():
-        return of_checkout(top)
+        return checkout_commit(top)
     origin = json.loads(metadata.distribution("acked").read_text("direct_url.json") or "{}")
     return str(origin.get("vcs_info", {}).get("commit_id", ""))[:12]

@@ -33,7 +33,7 @@ _PRESSURE = Path("/proc/pressure/cpu")
 _QUEUE = Path("/proc/loadavg")
 
 
-class Starved(Struct, frozen=True, kw_only=True):
+class StarvationPeriod(Struct, frozen=True, kw_only=True):
     """A period of starvation, with the worst delay of the event loop and the host's CPU pressure."""
 
     from_ns: int
@@ -82,13 +82,13 @@ async def watch(clock: Clock, file: LineFile) -> None:
                 late_s, until_ns = max(late_s, (woken_ns - until_ns) / 1e9 - EVERY_S), woken_ns
             waiting = waits.share((until_ns - from_ns) / 1e9)
             if late_s >= LATE_S or waiting >= WAITING:
-                starved = Starved(
+                starved = StarvationPeriod(
                     from_ns=from_ns, until_ns=until_ns, late_s=round(late_s, 3), waiting=round(waiting, 2)
                 )
                 file.append(msgspec.json.encode(starved))
 
 
-def read(directory: Path) -> Iterator[Starved]:
+def read(directory: Path) -> Iterator[StarvationPeriod]:
     """Yield the recorded periods of starvation."""
     if (directory / FILE).exists():
-        yield from (starved for _, starved in json_lines.read(directory / FILE, Starved))
+        yield from (starved for _, starved in json_lines.read(directory / FILE, StarvationPeriod))

@@ -9,15 +9,15 @@ from msgspec.structs import replace
 
 from harness.api.checker import CheckResult
 from harness.api.configuration import Measurement, ServerSetting
-from harness.api.injection import Effect, only_planned_work
+from harness.api.injection import Effect, only_maintenance
 from harness.api.machine import UnexpectedExit
-from harness.api.runbook import struck
+from harness.api.runbook import affected_nodes
 from harness.api.system import ServerOrigin
 from harness.history.record.result import (
-    Fact,
     FaultTally,
     Latency,
     Outage,
+    PreconditionResult,
     RootCause,
     Rpo,
     RunResult,
@@ -51,7 +51,7 @@ class CheckLine(Struct, frozen=True, kw_only=True):
         return self.summary.removeprefix(f"{NOT_APPLICABLE}: ")
 
 
-class FirstTry(Struct, frozen=True, kw_only=True):
+class FirstAttempt(Struct, frozen=True, kw_only=True):
     """The first attempt of a retried run. `starved` describes a shortage of CPU time, if there was one."""
 
     verdict: Verdict
@@ -107,7 +107,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     lost: int | None
     permitted: int | None
     forbidden: int | None
-    only_planned_work: bool = False
+    only_maintenance: bool = False
     """No machine failed: the faults were clean shutdowns, switchovers and delays."""
     rpo: Rpo | None
     rto: float | None
@@ -117,7 +117,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     saturation: Saturation | None = None
     measurement: Measurement | None = None
     checks: tuple[CheckLine, ...]
-    preconditions: tuple[Fact, ...] = ()
+    preconditions: tuple[PreconditionResult, ...] = ()
     skipped: str | None
     applies: bool = True
     interrupted: bool
@@ -126,7 +126,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     seconds: float
     directory: str | None
-    first_try: FirstTry | None = None
+    first_try: FirstAttempt | None = None
     flaky: bool = False
     """The run passed only when it was retried after a first attempt that reached no verdict."""
 
@@ -138,14 +138,14 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 
-def summarise(result: RunResult, *, directory: Path | None) -> RunSummary:
+def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     """Return the summary of a result."""
     checks = map(CheckLine.of, result.checks)
     shared = set(RunResult.__struct_fields__).intersection(RunSummary.__struct_fields__)
     fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
-    broken = struck(
+    broken = affected_nodes(
         result.injections, [Effect.DISK_FAILED]
     )  # a server is expected to exit after a disk error
     unexpected_exits = tuple(
@@ -154,7 +154,7 @@ def summarise(result: RunResult, *, directory: Path | None) -> RunSummary:
         if unexpected_exit.node not in broken or unexpected_exit.status < 0
     )
     fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
-    fields.update(only_planned_work=only_planned_work(result.injections) and not result.unexpected_exits)
+    fields.update(only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits)
     place = None if directory is None else str(directory)
     return RunSummary(directory=place, **fields)
 

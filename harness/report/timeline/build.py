@@ -24,7 +24,7 @@ from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause, RunResult, ranges
 from harness.report.timeline import lanes, operations, static_picture
 from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
-from harness.report.timeline.operations import LAYERS, Ints, Plotted
+from harness.report.timeline.operations import LAYERS, Ints, PlottedOperations
 from harness.report.timeline.static_picture import Panel, TimeAxis
 from harness.scenario import assembly
 from harness.text import brief
@@ -128,7 +128,7 @@ def _timeline(
     causes: Sequence[RootCause],
     facts: NodeFacts,
 ) -> Timeline:
-    plotted = Plotted.of(history, _rows(history, (cause.lost for cause in causes)))
+    plotted = PlottedOperations.of(history, _rows(history, (cause.lost for cause in causes)))
     of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}
     explanation = _explanation(history, causes)
     rows = [*explanation, *of_nodes.values(), *lanes.of_faults(injections, axis.end_ns)]

@@ -71,7 +71,7 @@ def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
 
 def _band(injection: Injection, end_ns: int) -> TrackSpan:
     remark = "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
-    label = " ".join(filter(None, (injection.fault, ", ".join(injection.aimed_at), remark)))
+    label = " ".join(filter(None, (injection.fault, ", ".join(injection.intended_targets), remark)))
     return TrackSpan(
         injection.from_ns,
         max(injection.from_ns, end_ns if injection.until_ns is None else injection.until_ns),

@@ -40,7 +40,7 @@ LEVELS_A_DECADE = 40
 _LEVEL_BITS, _SERIES_BITS = 10, 6
 
 
-class Plotted(Struct, frozen=True, kw_only=True):
+class PlottedOperations(Struct, frozen=True, kw_only=True):
     """The plot coordinates of a history. Each array has one element per operation."""
 
     at_ns: Ints
@@ -54,7 +54,7 @@ class Plotted(Struct, frozen=True, kw_only=True):
     names: tuple[str, ...]
 
     @staticmethod
-    def of(history: History, lost: Ints) -> "Plotted":
+    def of(history: History, lost: Ints) -> "PlottedOperations":
         """Compute the coordinates. `lost` contains the history indices of the lost writes."""
         layer = np.array([_LAYER_OF[op.outcome] for op in history], np.int64)
         layer[lost[layer[lost] == KEPT]] = LOST
@@ -63,7 +63,7 @@ class Plotted(Struct, frozen=True, kw_only=True):
         names = [safe_label(name, 40) for name in frequent[:MOST_NAMES]]
         call_ns = np.array([op.call_ns for op in history], np.int64)
         return_ns = np.array([-1 if op.return_ns is None else op.return_ns for op in history], np.int64)
-        return Plotted(
+        return PlottedOperations(
             at_ns=np.maximum(call_ns, return_ns),
             took_ns=np.where(return_ns < 0, -1, return_ns - call_ns),
             layer=layer,
@@ -78,7 +78,12 @@ class Plotted(Struct, frozen=True, kw_only=True):
 
 
 def select_detailed(
-    history: History, plotted: Plotted, *, named: Ints, findings_ns: Sequence[int], faults_ns: Sequence[int]
+    history: History,
+    plotted: PlottedOperations,
+    *,
+    named: Ints,
+    findings_ns: Sequence[int],
+    faults_ns: Sequence[int],
 ) -> tuple[Ints, list[str]]:
     """Choose the operations to describe individually. Return their indices and descriptions, sorted by time.
 
@@ -104,7 +109,7 @@ def select_detailed(
     return chosen[by_time], [texts[place] for place in by_time]
 
 
-def _by_distance(plotted: Plotted, moments_ns: Sequence[int]) -> Ints:
+def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
     """Return all rows, sorted by how many operations lie between the row and the nearest of these moments."""
     by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
@@ -113,7 +118,7 @@ def _by_distance(plotted: Plotted, moments_ns: Sequence[int]) -> Ints:
     return by_time[np.argsort(distance, kind="stable")]
 
 
-def count_operations(plotted: Plotted, without: Ints) -> tuple[int, int, bytes]:
+def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, int, bytes]:
     """Count the operations, except those in `without`, using the shortest time slices that fit on the page.
 
     Returns the start of the first slice, the length of a slice (a power of ten), and a zlib stream. The stream has
@@ -136,9 +141,11 @@ def count_operations(plotted: Plotted, without: Ints) -> tuple[int, int, bytes]:
             rest, levels = np.divmod(keys, 1 << _LEVEL_BITS)
             slices, kinds = np.divmod(rest, 1 << _SERIES_BITS)
             columns = np.stack((np.diff(slices, prepend=0), kinds, levels, counts)).astype("<u4")
-            packed = zlib.compress(columns.view(np.uint8).reshape(4, -1, 4).transpose(0, 2, 1).tobytes(), 5)
-            if len(packed) <= MOST_COUNT_BYTES:
-                return first * slice_ns, slice_ns, packed
+            format_ids = zlib.compress(
+                columns.view(np.uint8).reshape(4, -1, 4).transpose(0, 2, 1).tobytes(), 5
+            )
+            if len(format_ids) <= MOST_COUNT_BYTES:
+                return first * slice_ns, slice_ns, format_ids
         slice_ns *= 10
 
 

@@ -12,7 +12,7 @@ import numpy as np
 from msgspec import Struct
 
 from harness.report.timeline.lanes import LagLines, TrackSpan
-from harness.report.timeline.operations import LAYERS, LOST, Plotted
+from harness.report.timeline.operations import LAYERS, LOST, PlottedOperations
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
@@ -72,7 +72,7 @@ class Panel(Struct, frozen=True, kw_only=True):
     paths: Mapping[str, str] = {}
 
 
-def rates(plotted: Plotted, axis: TimeAxis) -> Panel:
+def rates(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
     """Return the stacked throughput, as one CSS polygon for each outcome, the tallest first."""
     edges = _edges(axis, len(plotted.at_ns))
     counts = np.array([np.histogram(plotted.at_ns[plotted.layer == n], edges)[0] for n in range(len(LAYERS))])
@@ -95,7 +95,7 @@ def rates(plotted: Plotted, axis: TimeAxis) -> Panel:
     return Panel(labels=[f"{value:,g}" for value in values], polygons=polygons)
 
 
-def decades(plotted: Plotted) -> tuple[int, int]:
+def decades(plotted: PlottedOperations) -> tuple[int, int]:
     """Return the powers of ten that bound the latency axis. The fastest 0.1% of operations may lie below it."""
     took_ns = plotted.took_ns[plotted.took_ns > 0]
     if not len(took_ns):
@@ -104,7 +104,7 @@ def decades(plotted: Plotted) -> tuple[int, int]:
     return low, max(low + 2, math.ceil(math.log10(took_ns.max())))
 
 
-def latency(plotted: Plotted, axis: TimeAxis) -> Panel:
+def latency(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
     """Return the latency chart: all operations as points, and the median and p99 of acknowledged operations."""
     (low, high), edges, paths = decades(plotted), _edges(axis, len(plotted.at_ns)), {}
     powers = np.where(plotted.took_ns < 0, high, np.log10(np.maximum(plotted.took_ns, 10**low)))

@@ -15,26 +15,26 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.contract import Contract
-from harness.api.planning import OwnFaultScenario
+from harness.api.planning import CustomFaultScenario
 from harness.api.runbook import PROMOTE
 from harness.api.system import SUCCESSOR, System
 from harness.scenario.builtin import probe
-from harness.scenario.builtin.maintenance import PLANNED_WORK
+from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.steps import (
-    BEAT_S,
     BRIEF_S,
     LAG_S,
     SOME_WRITES,
-    STRUCK,
+    STEP_GAP_S,
+    TOOK_EFFECT,
     FaultScenario,
     Group,
-    Pace,
-    after_loss_s,
-    lose_primary,
+    ScenarioTiming,
+    destroy_primary,
+    destroyed_at_s,
     pin,
-    tried,
     without_successor,
+    writes_attempted,
 )
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
@@ -87,31 +87,36 @@ def usual(offered: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in offered if name != NONE)
 
 
-def _own(fault_scenario: OwnFaultScenario, pace: Pace) -> Iterator[FaultStep]:
-    end_s, last = after_loss_s(pace.calm_s), None
-    for faults, at_s, for_s in ((fault_scenario.before, 0.0, end_s), (fault_scenario.after, end_s, BEAT_S)):
+def _own(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterator[FaultStep]:
+    end_s, last = destroyed_at_s(timing.calm_s), None
+    for faults, at_s, for_s in (
+        (fault_scenario.before, 0.0, end_s),
+        (fault_scenario.after, end_s, STEP_GAP_S),
+    ):
         for number, (fault, injection) in enumerate(faults.items(), 1):
             step = FaultStep(fault=fault, target=injection.target, at_s=at_s, options=injection.options)
             if not at_s:
                 step = replace(step, bind=(last := f"before-{number}"))
-            yield replace(step, for_s=injection.for_s or for_s, during=STRUCK if injection.target else ())
-    yield from lose_primary(pace, pace.calm_s, tried(last, pace.bound_s))
+            yield replace(
+                step, for_s=injection.for_s or for_s, during=TOOK_EFFECT if injection.target else ()
+            )
+    yield from destroy_primary(timing, timing.calm_s, writes_attempted(last, timing.bound_s))
 
 
-def _alone(pace: Pace, seconds: float) -> Precondition:
+def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:
     """Return the precondition that clients wrote to the primary (step `old`) since it was isolated (step `alone`).
 
     If the primary blocks writes, the clients must have tried for `seconds`. A primary that needs no replica should
     not block, so a real database gets extra time to answer, and the reference store must acknowledge a write.
     """
-    if pace.contract.copies.count > 1:
-        return tried("alone", seconds, "old")
-    if pace.real:
-        return tried("alone", max(seconds, 3 * pace.calm_s), "old")
+    if timing.contract.copies.count > 1:
+        return writes_attempted("alone", seconds, "old")
+    if timing.real:
+        return writes_attempted("alone", max(seconds, 3 * timing.calm_s), "old")
     return Precondition(PreconditionKind.ACKNOWLEDGED, of="old", since="alone")
 
 
-def _cut_off(for_s: float, *preconditions: Precondition) -> FaultStep:
+def _isolate_primary(for_s: float, *preconditions: Precondition) -> FaultStep:
     options = {"shape": "primary-isolated", "brief": True}
     return FaultStep(
         fault="partition",
@@ -124,22 +129,22 @@ def _cut_off(for_s: float, *preconditions: Precondition) -> FaultStep:
     )
 
 
-def _back(pace: Pace, after: str) -> Iterator[Precondition]:
+def _back(timing: ScenarioTiming, after: str) -> Iterator[Precondition]:
     """Yield the preconditions for an old primary's return. If it still acts as primary, outlast its timeouts."""
     yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
-    if pace.real and pace.longest_timeout_s:
-        yield replace(tried(None, pace.beyond_s, "old"), after=after)
+    if timing.real and timing.longest_timeout_s:
+        yield replace(writes_attempted(None, timing.beyond_s, "old"), after=after)
 
 
-def _nothing(pace: Pace) -> Iterator[FaultStep]:
+def _nothing(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield from ()
 
 
-def _primary_restarts(pace: Pace) -> Iterator[FaultStep]:
-    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=STRUCK)
+def _primary_restarts(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    yield FaultStep(fault="kill", target="primary", at_s=0, for_s=BRIEF_S, during=TOOK_EFFECT)
 
 
-def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
+def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(
         fault="power-cut",
         options={"volatile_cache": True},
@@ -147,62 +152,66 @@ def _all_lose_power(pace: Pace) -> Iterator[FaultStep]:
         target="all",
         at_s=0,
         for_s=BRIEF_S,
-        during=STRUCK,
+        during=TOOK_EFFECT,
     )
 
 
-def _primary_destroyed(pace: Pace) -> Iterator[FaultStep]:
-    unsent_s = min(UNSENT_S, pace.shortest_timeout_s / 4) or UNSENT_S
-    yield replace(_cut_off(after_loss_s(unsent_s)), target="primary")
-    yield from lose_primary(pace, unsent_s, replace(_alone(pace, unsent_s), of="alone"), primary="$alone")
+def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    unsent_s = min(UNSENT_S, timing.shortest_timeout_s / 4) or UNSENT_S
+    yield replace(_isolate_primary(destroyed_at_s(unsent_s)), target="primary")
+    yield from destroy_primary(
+        timing, unsent_s, replace(_alone(timing, unsent_s), of="alone"), primary="$alone"
+    )
 
 
-def _primary_isolated(pace: Pace) -> Iterator[FaultStep]:
-    yield _cut_off(after_loss_s(pace.beyond_s))
-    yield from _lose_lonely_primary(pace)
+def _primary_isolated(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    yield _isolate_primary(destroyed_at_s(timing.beyond_s))
+    yield from _destroy_isolated_primary(timing)
 
 
-def _replicas_down(pace: Pace) -> Iterator[FaultStep]:
+def _replicas_down(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(
         fault="kill",
         target="replicas",
         at_s=0,
-        for_s=after_loss_s(pace.beyond_s),
+        for_s=destroyed_at_s(timing.beyond_s),
         bind="alone",
-        during=(Precondition(PreconditionKind.STRUCK, count=len(pace.contract.nodes) - 1),),
+        during=(Precondition(PreconditionKind.TOOK_EFFECT, count=len(timing.contract.nodes) - 1),),
         options={"keep_coordinator": True},
     )
-    yield from _lose_lonely_primary(pace)
+    yield from _destroy_isolated_primary(timing)
 
 
-def _lose_lonely_primary(pace: Pace) -> Iterator[FaultStep]:
-    yield pin(after_loss_s(pace.beyond_s))
-    blocked_s = max(pace.beyond_s, BLOCKED_S if pace.real else 0)
-    yield from lose_primary(pace, pace.beyond_s, _alone(pace, blocked_s), primary="$old")
+def _destroy_isolated_primary(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    yield pin(destroyed_at_s(timing.beyond_s))
+    blocked_s = max(timing.beyond_s, BLOCKED_S if timing.real else 0)
+    yield from destroy_primary(timing, timing.beyond_s, _alone(timing, blocked_s), primary="$old")
 
 
-def _replica_lags(pace: Pace) -> Iterator[FaultStep]:
-    target = "spare" if pace.contract.spare and pace.contract.copies.count > 1 else "replica"
+def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    target = "spare" if timing.contract.spare and timing.contract.copies.count > 1 else "replica"
     yield FaultStep(
-        fault="partition", target=target, at_s=0, for_s=after_loss_s(LAG_S), bind="lag", options=_ISOLATED
+        fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
     )
-    yield from lose_primary(
-        pace, LAG_S, Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
+    yield from destroy_primary(
+        timing, LAG_S, Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
     )
 
 
-def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
+def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
-    end_s = after_loss_s(cut_s + 2 * BEAT_S)
-    waits = pace.contract.copies.count > 1
-    delay_s = PENDING_MS / 1000 if pace.real else BRIEF_S  # the reference store's client times out within 1 s
-    if spares := waits and pace.contract.spare:
+    end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
+    waits = timing.contract.copies.count > 1
+    delay_s = (
+        PENDING_MS / 1000 if timing.real else BRIEF_S
+    )  # the reference store's client times out within 1 s
+    if spares := waits and timing.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
     yield FaultStep(
         fault="slow-disk",
         target="needed" if waits else "replicas",
         at_s=slow_s,
-        for_s=cut_s + BEAT_S - slow_s,
+        for_s=cut_s + STEP_GAP_S - slow_s,
         before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),)
         if spares
         else (),
@@ -216,59 +225,68 @@ def _flush_pending(pace: Pace) -> Iterator[FaultStep]:
         target="$slow",
         at_s=cut_s,
         for_s=end_s - cut_s,
-        before=(tried("slow", 2 * delay_s),),
+        before=(writes_attempted("slow", 2 * delay_s),),
         when=Condition.ACKNOWLEDGED,
-        during=STRUCK,
+        during=TOOK_EFFECT,
         wait_s=5 * PENDING_MS / 1000,  # on a mirrored disk, SQLite needs five flushes for each acknowledgment
     )
-    yield from lose_primary(pace, cut_s + 2 * BEAT_S)
+    yield from destroy_primary(timing, cut_s + 2 * STEP_GAP_S)
 
 
-def _primary_paused(pace: Pace) -> Iterator[FaultStep]:
+def _primary_paused(timing: ScenarioTiming) -> Iterator[FaultStep]:
     replaced = Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES)
-    yield pin(LAG_S + BRIEF_S, *_back(pace, "paused"))
+    yield pin(LAG_S + BRIEF_S, *_back(timing, "paused"))
     yield FaultStep(fault="pause", target="$old", at_s=0, for_s=LAG_S, bind="paused", during=(replaced,))
-    if pace.manual:
+    if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
 
 
-def _logs_diverge(pace: Pace) -> Iterator[FaultStep]:
+def _logs_diverge(timing: ScenarioTiming) -> Iterator[FaultStep]:
     replaced, heal_s = (
         Precondition(PreconditionKind.SUCCESSOR, of="old", count=SOME_WRITES),
-        LAG_S + BRIEF_S + BEAT_S,
+        LAG_S + BRIEF_S + STEP_GAP_S,
     )
-    yield pin(heal_s + BRIEF_S, *_back(pace, "alone"))
-    yield _cut_off(heal_s, replace(replaced, after="restart"))
-    if pace.manual:
+    yield pin(heal_s + BRIEF_S, *_back(timing, "alone"))
+    yield _isolate_primary(heal_s, replace(replaced, after="restart"))
+    if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
     yield FaultStep(
         fault="kill",
         target="new-primary",
         at_s=LAG_S,
         for_s=BRIEF_S,
-        before=(_alone(pace, BRIEF_S), replace(replaced, since="alone")),
+        before=(_alone(timing, BRIEF_S), replace(replaced, since="alone")),
         bind="restart",
     )
 
 
-def _flush_fails(pace: Pace) -> Iterator[FaultStep]:
+def _flush_fails(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(
-        fault="flush-error", target="primary", at_s=0, for_s=LAG_S + BEAT_S, during=STRUCK, bind="failed"
+        fault="flush-error",
+        target="primary",
+        at_s=0,
+        for_s=LAG_S + STEP_GAP_S,
+        during=TOOK_EFFECT,
+        bind="failed",
     )
     yield FaultStep(
-        fault="power-cut", target="$failed", at_s=LAG_S, for_s=BRIEF_S, before=(tried("failed", LAG_S),)
+        fault="power-cut",
+        target="$failed",
+        at_s=LAG_S,
+        for_s=BRIEF_S,
+        before=(writes_attempted("failed", LAG_S),),
     )
 
 
-def _disk_fills(pace: Pace) -> Iterator[FaultStep]:
-    full_s = 3 * pace.calm_s  # the first write that fails for lack of space may not be a write to the log
+def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    full_s = 3 * timing.calm_s  # the first write that fails for lack of space may not be a write to the log
     yield FaultStep(
         fault="disk-full",
         options={"within_s": FILLING_S},
         target="primary",
         at_s=0,
-        for_s=full_s + BEAT_S,
-        during=(Precondition(PreconditionKind.NEEDED_ROOM, count=SOME_WRITES), tried(None, LAG_S)),
+        for_s=full_s + STEP_GAP_S,
+        during=(Precondition(PreconditionKind.NEEDED_ROOM, count=SOME_WRITES), writes_attempted(None, LAG_S)),
         optional=True,
         bind="full",
     )
@@ -280,7 +298,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         group=Group.NONE,
         what="flushes are stalled and replicas are isolated, each for a moment",
         asks="what does an acknowledgement wait for?",
-        steps=lambda pace: probe.steps(pace.contract, pace.shortest_timeout_s),
+        steps=lambda timing: probe.steps(timing.contract, timing.shortest_timeout_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
     NONE: FaultScenario(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
@@ -363,6 +381,6 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         steps=_disk_fills,
         small_files=True,
     ),
-    **PLANNED_WORK,
+    **MAINTENANCE,
 }
 """The fault scenarios that every system's matrix includes, by name."""

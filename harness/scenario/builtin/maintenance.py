@@ -8,19 +8,19 @@ from harness.api.contract import Failover
 from harness.api.runbook import PROMOTE
 from harness.api.system import SUCCESSOR
 from harness.scenario.builtin.steps import (
-    BEAT_S,
     BRIEF_S,
     LAG_S,
     SOME_WRITES,
-    STRUCK,
+    STEP_GAP_S,
+    TOOK_EFFECT,
     FaultScenario,
     Group,
-    Pace,
-    after_loss_s,
-    lose_primary,
+    ScenarioTiming,
+    destroy_primary,
+    destroyed_at_s,
     pin,
-    tried,
     without_successor,
+    writes_attempted,
 )
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
@@ -38,15 +38,15 @@ _BLANK_START_S = 20.0
 
 _DATABASE = {"keep_coordinator": True}
 
-_TURN_S = BRIEF_S + BEAT_S
+_TURN_S = BRIEF_S + STEP_GAP_S
 """The time for one node in a rolling restart, excluding the waits."""
 
 
-def _switchover(pace: Pace) -> Iterator[FaultStep]:
+def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield _delay(
-        pace,
+        timing,
         0,
-        LAG_S + BEAT_S,
+        LAG_S + STEP_GAP_S,
         Precondition(PreconditionKind.ACKNOWLEDGED, after="switchover", count=SOME_WRITES),
     )
     yield FaultStep(
@@ -59,12 +59,12 @@ def _switchover(pace: Pace) -> Iterator[FaultStep]:
     )
 
 
-def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
+def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Restart each node once the previous one has caught up. A delay leaves writes pending on the primary."""
-    replicas, back = len(pace.contract.nodes) - 1, tuple[Precondition, ...]()
+    replicas, back = len(timing.contract.nodes) - 1, tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
-        yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=back, wait_s=pace.start_s)
+        yield replace(_stop(number * _TURN_S, BRIEF_S, name), before=back, wait_s=timing.start_s)
         back = (
             Precondition(PreconditionKind.CAUGHT_UP, of=name, after=name),
             Precondition(PreconditionKind.ACKNOWLEDGED, after=name),
@@ -73,77 +73,81 @@ def _rolling_restart(pace: Pace) -> Iterator[FaultStep]:
         yield _stop(0, BRIEF_S, "last")
         return
     at_s = replicas * _TURN_S
-    yield replace(_delay(pace, at_s, 2 * BEAT_S), before=back, options=_SHUTDOWN_DELAY)
+    yield replace(_delay(timing, at_s, 2 * STEP_GAP_S), before=back, options=_SHUTDOWN_DELAY)
     yield replace(
-        _stop(at_s + BEAT_S, BRIEF_S, "last"),
+        _stop(at_s + STEP_GAP_S, BRIEF_S, "last"),
         target="$lag",
         before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),),
     )
 
 
-def _replicas_stopped(pace: Pace) -> Iterator[FaultStep]:
+def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Stop the replicas one by one, giving the system time to shrink its quorum, and then destroy the primary.
 
     Undeclared timeouts are not waited for here, because `replicas-down` covers them.
     """
-    names = [*(f"turn-{number}" for number in range(1, len(pace.contract.nodes) - 1)), "alone"]
+    names = [*(f"turn-{number}" for number in range(1, len(timing.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
-    yield pin(after_loss_s(lost_s))
+    yield pin(destroyed_at_s(lost_s))
     went_on: tuple[Precondition, ...] = ()
     for number, name in enumerate(names):
-        yield replace(_stop(number * LAG_S, after_loss_s(lost_s) - number * LAG_S, name), before=went_on)
-        went_on = (tried(name, pace.beyond_s, "old"),)
-    yield from lose_primary(pace, lost_s, *went_on, primary="$old")
+        yield replace(_stop(number * LAG_S, destroyed_at_s(lost_s) - number * LAG_S, name), before=went_on)
+        went_on = (writes_attempted(name, timing.beyond_s, "old"),)
+    yield from destroy_primary(timing, lost_s, *went_on, primary="$old")
 
 
-def _stale_node_returns(pace: Pace) -> Iterator[FaultStep]:
+def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
     all_dead_s = BRIEF_S + LAG_S
-    old_back_s = all_dead_s + 2 * BEAT_S
+    old_back_s = all_dead_s + 2 * STEP_GAP_S
     all_back_s = old_back_s + LAG_S
     yield _kill("primary", 0, old_back_s, "old")
-    if pace.manual:
+    if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=BRIEF_S)
     yield replace(
         _kill("others", all_dead_s, all_back_s - all_dead_s, "rest"),
         before=(Precondition(PreconditionKind.SUCCESSOR, of="old", since="old", count=SOME_WRITES),),
         during=(
-            *STRUCK,
+            *TOOK_EFFECT,
             Precondition(
                 PreconditionKind.RAN,
                 of="old",
                 after="old",
                 count=SOME_WRITES,
-                seconds=round(pace.beyond_s, 3),
+                seconds=round(timing.beyond_s, 3),
             ),
             Precondition(PreconditionKind.RETURNED, of="old", after="old"),
         ),
-        wait_s=round(pace.bound_s + pace.start_s, 3),
+        wait_s=round(timing.bound_s + timing.start_s, 3),
     )
-    yield FaultStep(fault="pin-clients", target="$old", at_s=all_dead_s + BEAT_S, for_s=LAG_S + 2 * BEAT_S)
+    yield FaultStep(
+        fault="pin-clients", target="$old", at_s=all_dead_s + STEP_GAP_S, for_s=LAG_S + 2 * STEP_GAP_S
+    )
 
 
-def _replica_rebuilt(pace: Pace) -> Iterator[FaultStep]:
+def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
     """Kill the primary during a rebuild. It returns once a new primary accepts writes, or after all timeouts."""
-    dead_s, away_s = 3 * BEAT_S, LAG_S
-    silent_s = 3 * pace.calm_s if pace.real else pace.start_s  # the reference store responds during a copy
-    if pace.manual or (pace.operated and pace.contract.failover.kind is Failover.AUTOMATIC):
+    dead_s, away_s = 3 * STEP_GAP_S, LAG_S
+    silent_s = (
+        3 * timing.calm_s if timing.real else timing.start_s
+    )  # the reference store responds during a copy
+    if timing.manual or (timing.operated and timing.contract.failover.kind is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
-    yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * BEAT_S, bind="wiped")
-    yield FaultStep(fault="flaky", target="$wiped", at_s=BEAT_S, for_s=dead_s + away_s, options=_TRICKLE)
+    yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * STEP_GAP_S, bind="wiped")
+    yield FaultStep(fault="flaky", target="$wiped", at_s=STEP_GAP_S, for_s=dead_s + away_s, options=_TRICKLE)
     yield replace(
         _kill("last-primary", dead_s, away_s, "old"),
         before=(
             Precondition(PreconditionKind.REBUILDING, of="wiped", after="wiped", seconds=silent_s),
-            tried("wiped", 0),
+            writes_attempted("wiped", 0),
         ),
-        until=None if pace.manual else Condition.ACKNOWLEDGED,
-        wait_s=round(pace.beyond_s, 3),
+        until=None if timing.manual else Condition.ACKNOWLEDGED,
+        wait_s=round(timing.beyond_s, 3),
     )
-    if pace.manual:
+    if timing.manual:
         yield FaultStep(fault=PROMOTE, target=SUCCESSOR, at_s=dead_s + BRIEF_S, optional=True)
 
 
-def _delay(pace: Pace, at_s: float, for_s: float, *preconditions: Precondition) -> FaultStep:
+def _delay(timing: ScenarioTiming, at_s: float, for_s: float, *preconditions: Precondition) -> FaultStep:
     """Return a step named `lag` that delays the packets of the node with the role `next`."""
     return FaultStep(
         fault="flaky",
@@ -152,25 +156,25 @@ def _delay(pace: Pace, at_s: float, for_s: float, *preconditions: Precondition) 
         at_s=at_s,
         for_s=for_s,
         during=preconditions,
-        wait_s=pace.start_s,
+        wait_s=timing.start_s,
         bind="lag",
         options=_DELAY,
     )
 
 
 def _stop(at_s: float, for_s: float, name: str) -> FaultStep:
-    return FaultStep(fault="stop", target="next", at_s=at_s, for_s=for_s, during=STRUCK, bind=name)
+    return FaultStep(fault="stop", target="next", at_s=at_s, for_s=for_s, during=TOOK_EFFECT, bind=name)
 
 
 def _kill(target: str, at_s: float, for_s: float, name: str) -> FaultStep:
     return FaultStep(
-        fault="kill", target=target, at_s=at_s, for_s=for_s, during=STRUCK, bind=name, options=_DATABASE
+        fault="kill", target=target, at_s=at_s, for_s=for_s, during=TOOK_EFFECT, bind=name, options=_DATABASE
     )
 
 
-PLANNED_WORK: Mapping[str, FaultScenario] = {
+MAINTENANCE: Mapping[str, FaultScenario] = {
     "switchover": FaultScenario(
-        group=Group.PLANNED_WORK,
+        group=Group.MAINTENANCE,
         what="the primary hands over its role under load, while the new primary lags slightly",
         asks="does the old primary stop acknowledging writes first?",
         steps=_switchover,
@@ -178,13 +182,13 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
         switchover=True,
     ),
     "rolling-restart": FaultScenario(
-        group=Group.PLANNED_WORK,
+        group=Group.MAINTENANCE,
         what="each node stops cleanly and returns, the primary last",
         asks="does a shutdown acknowledge pending writes too early, or drop writes?",
         steps=_rolling_restart,
     ),
     "replicas-stopped": FaultScenario(
-        group=Group.PLANNED_WORK,
+        group=Group.MAINTENANCE,
         what="the replicas stop cleanly one by one, the primary is destroyed, and the replicas return",
         asks="does the quorum shrink to one?",
         steps=_replicas_stopped,
@@ -192,7 +196,7 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
         failover=True,
     ),
     "stale-node-returns": FaultScenario(
-        group=Group.PLANNED_WORK,
+        group=Group.MAINTENANCE,
         what="the primary crashes, a new primary accepts writes, all servers crash, and the old primary returns "
         "first",
         asks="does stale data overwrite newer data?",
@@ -202,7 +206,7 @@ PLANNED_WORK: Mapping[str, FaultScenario] = {
         failover=True,
     ),
     "replica-rebuilt": FaultScenario(
-        group=Group.PLANNED_WORK,
+        group=Group.MAINTENANCE,
         what="a replica is wiped, and the primary crashes during the rebuild and returns with its disk",
         asks="is an incomplete copy promoted?",
         steps=_replica_rebuilt,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Failover, Mode
-from harness.api.planning import Control, Variant
+from harness.api.planning import KnownBadConfiguration, Variant
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, shortest_timeout_s
 from harness.errors import UsageError
@@ -25,7 +25,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.assembly import in_matrix
 from harness.scenario.builtin import fault_scenarios, known_issues, probe, timeouts
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
-from harness.scenario.builtin.steps import FaultScenario, Pace
+from harness.scenario.builtin.steps import FaultScenario, ScenarioTiming
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import (
     DEFAULT_BACKEND,
@@ -240,10 +240,10 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     return None
 
 
-def guarded(cluster: Scenario, column: MatrixColumn) -> str:
+def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
     """Return the column's name if the cluster is a known-bad configuration for it, and otherwise ""."""
-    controls = plugins.load(System, cluster.system).controls
-    return column.name if Control(column.name, cluster.mode) in controls else ""
+    known_bad_configurations = plugins.load(System, cluster.system).known_bad_configurations
+    return column.name if KnownBadConfiguration(column.name, cluster.mode) in known_bad_configurations else ""
 
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
@@ -284,7 +284,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
     system = assembly.system(cluster)
-    pace = Pace(
+    timing = ScenarioTiming(
         contract=assembly.contract(system),
         calm_s=cluster.time_limit_s / 4,
         longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
@@ -293,18 +293,18 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
     )
-    placed = tuple(_place(sorted(fault_scenario.steps(pace), key=lambda step: step.at_s), pace, cluster))
-    end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=pace.calm_s)
+    placed = tuple(_place(sorted(fault_scenario.steps(timing), key=lambda step: step.at_s), timing, cluster))
+    end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
     return replace(
         cluster,
         description=f"Mode {cluster.mode}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
-        does_not_apply=fault_scenario.ruled_out(pace.contract),
-        time_limit_s=round(end_s + 1.5 * pace.calm_s, 3),
+        does_not_apply=fault_scenario.ruled_out(timing.contract),
+        time_limit_s=round(end_s + 1.5 * timing.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
         workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
-        recovery_s=max(cluster.recovery_s, 1.5 * (pace.contract.failover.reconnect_s or 0)),
+        recovery_s=max(cluster.recovery_s, 1.5 * (timing.contract.failover.reconnect_s or 0)),
         operation_timeout_s=max(cluster.operation_timeout_s, fault_scenario.operation_timeout_s),
         clients=min(cluster.clients, fault_scenario.most_clients or cluster.clients),
     )
@@ -325,28 +325,28 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
     return {name: value for name, value in small.items() if name not in cluster.settings}
 
 
-def _place(steps: Sequence[FaultStep], pace: Pace, cluster: Scenario) -> Iterator[FaultStep]:
+def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:
     """Shift the steps to follow the fault-free start, limit their waits, and add the common preconditions."""
-    enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * pace.calm_s / 4) or ENOUGH_WRITES)
+    enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
-        before, when, more_s = step.before, step.when, pace.start_s / 4
+        before, when, more_s = step.before, step.when, timing.start_s / 4
         if step.at_s == first_fault_s:
             writing = Precondition(
-                PreconditionKind.WRITING, seconds=max(pace.calm_s, cluster.operation_timeout_s)
+                PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)
             )
             before, when = (writing, *before), when or Condition.ACKNOWLEDGED
         if step.at_s == steps[0].at_s:
             before, more_s = (
                 (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
-                pace.start_s,
+                timing.start_s,
             )
         # A condition may never become true. A precondition is expected to, so allow extra time for a busy host.
-        wait_s = pace.bound_s + (more_s if before or step.during else 0)
+        wait_s = timing.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
             waiting,
-            at_s=round(pace.calm_s + step.at_s - min(0, steps[0].at_s), 3),
+            at_s=round(timing.calm_s + step.at_s - min(0, steps[0].at_s), 3),
             for_s=step.for_s and round(step.for_s, 3),
             wait_s=step.wait_s or (round(wait_s, 3) if waiting.longest_wait_s else None),
         )

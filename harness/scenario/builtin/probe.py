@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from harness.api.contract import Contract, Mode
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
-from harness.scenario.scenario import NOTHING, Asked, Condition, FaultStep, Scenario, numbered_replicas
+from harness.scenario.scenario import NOTHING, CheckerSpec, Condition, FaultStep, Scenario, numbered_replicas
 
 PROBE = "probe"
 
@@ -40,7 +40,7 @@ def prepare(cluster: Scenario) -> Scenario:
         cluster,
         rate=min(cluster.rate or _RATE, _RATE),
         settings=settings,
-        checkers=(*cluster.checkers, Asked(name="waits")),
+        checkers=(*cluster.checkers, CheckerSpec(name="waits")),
     )
 
 

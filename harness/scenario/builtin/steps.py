@@ -10,7 +10,7 @@ from harness.api.runbook import PROMOTE
 from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
-BEAT_S = 0.05
+STEP_GAP_S = 0.05
 """The time between steps that only need to happen in order."""
 
 BRIEF_S = 0.3
@@ -22,7 +22,7 @@ LAG_S = 0.5
 SOME_WRITES = 5
 """The number of writes that is enough to show that a server keeps working during a fault."""
 
-STRUCK = (Precondition(PreconditionKind.STRUCK),)
+TOOK_EFFECT = (Precondition(PreconditionKind.TOOK_EFFECT),)
 """The precondition that a fault took effect on all of its targets."""
 
 
@@ -33,10 +33,10 @@ class Group(enum.StrEnum):
     CRASHES = "crashes"
     NETWORK = "network"
     DISKS = "disks"
-    PLANNED_WORK = "maintenance"
+    MAINTENANCE = "maintenance"
 
 
-class Pace(Struct, frozen=True, kw_only=True):
+class ScenarioTiming(Struct, frozen=True, kw_only=True):
     """The properties of a system that determine the steps of a fault scenario and their timing."""
 
     contract: Contract
@@ -74,7 +74,7 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """A description of what happens."""
     asks: str
     """The question about the system that the scenario answers."""
-    steps: Callable[[Pace], Iterator[FaultStep]]
+    steps: Callable[[ScenarioTiming], Iterator[FaultStep]]
     """Yields the steps. Their times are relative to the first fault."""
     group: Group = Group.CRASHES
     nodes: int = 1
@@ -106,7 +106,7 @@ def without_successor(contract: Contract) -> str:
     return ""
 
 
-def tried(since: str | None, seconds: float, of: str | None = None) -> Precondition:
+def writes_attempted(since: str | None, seconds: float, of: str | None = None) -> Precondition:
     """Return the precondition that clients tried to write `since` a step, for `seconds` if the server blocks."""
     return Precondition(
         PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
@@ -118,19 +118,19 @@ def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
     return FaultStep(
         fault="pin-clients",
         target="primary",
-        at_s=-BEAT_S,
-        for_s=until_s + BEAT_S,
+        at_s=-STEP_GAP_S,
+        for_s=until_s + STEP_GAP_S,
         bind="old",
         during=preconditions,
     )
 
 
-def lose_primary(
-    pace: Pace, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
+def destroy_primary(
+    timing: ScenarioTiming, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
 ) -> Iterator[FaultStep]:
     """Yield the steps that destroy the primary. It returns with an empty disk once a new primary accepts writes.
 
-    Other faults should be healed at `after_loss_s(at_s)`. If failover is manual, a promotion follows that time.
+    Other faults should be healed at `destroyed_at_s(at_s)`. If failover is manual, a promotion follows that time.
     """
     yield FaultStep(
         fault="power-cut",
@@ -144,21 +144,21 @@ def lose_primary(
     yield FaultStep(
         fault="disk-loss",
         target="$lost",
-        at_s=at_s + BEAT_S,
-        for_s=LAG_S - 2 * BEAT_S,
+        at_s=at_s + STEP_GAP_S,
+        for_s=LAG_S - 2 * STEP_GAP_S,
         until=Condition.ACKNOWLEDGED,
     )
-    if pace.manual:
+    if timing.manual:
         yield FaultStep(
             fault=PROMOTE,
             target=MOST_ADVANCED,
-            at_s=after_loss_s(at_s) + 2 * BEAT_S,
+            at_s=destroyed_at_s(at_s) + 2 * STEP_GAP_S,
             when=Condition.REPLICAS_RECOVERED,
-            wait_s=pace.start_s,
+            wait_s=timing.start_s,
             optional=True,
         )
 
 
-def after_loss_s(at_s: float) -> float:
+def destroyed_at_s(at_s: float) -> float:
     """Return the time at which the primary is fully destroyed, if its destruction begins at `at_s`."""
-    return at_s + 2 * BEAT_S
+    return at_s + 2 * STEP_GAP_S

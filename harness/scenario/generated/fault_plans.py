@@ -25,7 +25,7 @@ from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
 from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, StepDraws, ends_at_s
+from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, StepGenerator, ends_at_s
 from harness.scenario.scenario import FaultStep
 
 LEASE_RACE = 0.5
@@ -55,7 +55,7 @@ def overlap(kind: str, other: str, same_node: bool) -> str:
 class Planner:
     """Generates and mutates fault plans."""
 
-    def __init__(self, steps: StepDraws) -> None:
+    def __init__(self, steps: StepGenerator) -> None:
         self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
         self._chains = Chains(steps)
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
@@ -106,9 +106,11 @@ class Planner:
         """Generate one more step for a plan, either at a random time or soon after an existing step."""
         draws = self._draws
         if not steps or draws.chance(0.4):
-            return self._aimed_again(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
+            return self._maybe_reuse_targets(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
         near = draws.choice(steps)
-        return self._aimed_again(self.step(min(self._steps.end_s, near.at_s + self._gap_s(near))), steps)
+        return self._maybe_reuse_targets(
+            self.step(min(self._steps.end_s, near.at_s + self._gap_s(near))), steps
+        )
 
     def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
         """Add chains or timed steps from `at_s` on."""
@@ -122,7 +124,7 @@ class Planner:
         for _ in range(1 + draws.below(6)):
             if at_s >= self._steps.end_s:
                 break
-            steps.append(self._ended_with(self._aimed_again(self.step(at_s), steps), steps))
+            steps.append(self._ended_with(self._maybe_reuse_targets(self.step(at_s), steps), steps))
             if self._steps.manual and draws.chance(0.5):
                 if self._steps.careful:
                     steps += self._steps.failover(steps[-1])
@@ -215,7 +217,7 @@ class Planner:
         near_s = (2 * self._draws.unit() - 1) * NEAR_S
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
-    def _aimed_again(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
+    def _maybe_reuse_targets(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
         """Sometimes give a step the targets of an earlier step. Otherwise name the step, so that others can."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
@@ -231,10 +233,10 @@ def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):
-        aim = _aims_at(step)
+        aim = _referenced_step(step)
         plan.append(replace(step, target="primary") if aim is not None and aim not in known else step)
         known.add(step.bind)
-    used = {_aims_at(step) for step in plan}
+    used = {_referenced_step(step) for step in plan}
     return tuple(step if step.bind in used else replace(step, bind=None) for step in plan)
 
 
@@ -250,7 +252,7 @@ def _stretched(steps: Sequence[FaultStep], scale: float, *, digits: int = 3) -> 
     ]
 
 
-def _aims_at(step: FaultStep) -> str | None:
+def _referenced_step(step: FaultStep) -> str | None:
     """Return the binding that the step's target refers to, if any."""
     return step.target[1:] if step.target is not None and step.target.startswith("$") else None
 

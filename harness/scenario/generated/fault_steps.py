@@ -21,7 +21,7 @@ from harness.api.system import MOST_ADVANCED
 from harness.errors import SettingError
 from harness.randomness import Draws
 from harness.scenario import assembly
-from harness.scenario.assembly import in_fuzzing, ours
+from harness.scenario.assembly import in_fuzzing, is_built_in
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 
 NEAR_S = 0.06
@@ -33,7 +33,7 @@ FAILOVER_S = 1.0
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
     """Return the faults that fuzzing uses by default, on a backend that is `lacking` these capabilities."""
-    return tuple(kind for kind in possible(lacking) if ours(kind) and in_fuzzing()[kind].covered)
+    return tuple(kind for kind in possible(lacking) if is_built_in(kind) and in_fuzzing()[kind].covered)
 
 
 def possible(lacking: Collection[str]) -> Sequence[str]:
@@ -73,7 +73,7 @@ class Timing(Struct, frozen=True, kw_only=True):
     """The capabilities that some fault needs, but that the system or the backend lacks."""
 
 
-class StepDraws:
+class StepGenerator:
     """Generates fault steps of the given `kinds` for a scenario. No step begins in the last `last_s` of the run.
 
     All times are unscaled, because `scale` is applied to the finished plan. If a step's options need a capability
@@ -97,7 +97,7 @@ class StepDraws:
 
     def step_of(self, kind: str, at_s: float, for_s: float) -> FaultStep:
         """Return a step whose target and options are chosen by the fault. The fault may also override `for_s`."""
-        with plugins.blame(f"the fault {kind} cannot be generated"):
+        with plugins.translate_errors(f"the fault {kind} cannot be generated"):
             injection = in_fuzzing()[kind].injection(self.draws, self.nodes)
             step = FaultStep(
                 fault=kind,
@@ -146,7 +146,7 @@ BRIEF_S = (0.005, 0.1, 0.5)
 class Chains:
     """Generates chains of steps. At least one of the faults must be able to make a node unavailable."""
 
-    def __init__(self, steps: StepDraws) -> None:
+    def __init__(self, steps: StepGenerator) -> None:
         self._steps, self._numbers = steps, itertools.count()
 
     def draw(self, at_s: float) -> list[FaultStep]:

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 from harness import plugins
 from harness.api.contract import Failover, Mode
 from harness.api.injection import Effect
-from harness.api.planning import Setup, Wanted
+from harness.api.planning import Setup, SetupConstraints
 from harness.api.runbook import POWER_CUT
 from harness.api.system import System
 from harness.errors import SettingError, UsageError
@@ -19,7 +19,7 @@ from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.fault_steps import (
-    StepDraws,
+    StepGenerator,
     Timing,
     effects,
     ends_at_s,
@@ -135,7 +135,7 @@ def scenario(
     return replace(generated, faults=faults)
 
 
-def mutated(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
+def mutate(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
     """Return the parent scenario with one fault removed, moved or added."""
     draws = Draws(derive(seed, "mutation"))
     planner = _planner(draws, parent, _timing(parent, fuzz_target), fuzz_target)
@@ -161,7 +161,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
             settings=fuzz_target.settings,
             workload=fuzz_target.workload or "append",
         )
-    wanted = Wanted(
+    wanted = SetupConstraints(
         seed=seed,
         mode=mode,
         nodes=fuzz_target.nodes,
@@ -170,7 +170,7 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
         faults=tuple(in_fuzzing()[kind] for kind in fuzz_target.faults),
         effects=effects(*kinds),
     )
-    with plugins.blame(f"the search space of {fuzz_target.system}"):
+    with plugins.translate_errors(f"the search space of {fuzz_target.system}"):
         return space.draw_setup(draws, wanted)
 
 
@@ -217,7 +217,7 @@ def _planner(
             f"with these options"
         )
     return Planner(
-        StepDraws(
+        StepGenerator(
             draws, [kind for kind in kinds if kind in few] or kinds, scenario, timing, fuzz_target.last_s
         )
     )

@@ -16,7 +16,7 @@ from msgspec import Meta, Struct
 from harness.api.generator import Context, Generator, Step, stateful
 from harness.api.options import Options
 from harness.api.workload import ARGUMENTS, COUNTER, Element, Workload, takes
-from harness.history.history import Invocation, Operation, Outcome, Whole
+from harness.history.history import Int64, Invocation, Operation, Outcome
 from harness.randomness import Draws
 
 BATCH = 200
@@ -24,7 +24,7 @@ BATCH = 200
 
 _REMEMBERED = 8
 
-_Values = Whole | list[Whole] | None
+_Values = Int64 | list[Int64] | None
 
 _ANSWERED: Mapping[str, Any] = {
     "cas": bool,

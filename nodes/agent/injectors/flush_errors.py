@@ -17,7 +17,7 @@ from nodes.agent.linux.programs import call
 _POLL_S = 0.01
 
 
-class OneShotWatch:
+class FlushErrorWatch:
     """Loads the device-mapper table `healthy` as soon as a flush has failed.
 
     Create the watch before injecting the fault, and start it afterwards. The constructor flushes the disk, so that

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from harness.errors import NodeError
 from nodes.agent.injectors import flush_errors, mapper, own_files, write_cache
-from nodes.agent.injectors.flush_errors import OneShotWatch
+from nodes.agent.injectors.flush_errors import FlushErrorWatch
 from nodes.agent.injectors.mapper import MemoryDevice
 from nodes.agent.injectors.write_cache import VolatileCache
 from nodes.agent.linux import kernel
@@ -41,7 +41,7 @@ class ActiveFault(NamedTuple):
     fault: str
     amount: int
     before: int = 0
-    watch: OneShotWatch | None = None
+    watch: FlushErrorWatch | None = None
 
 
 class MappedDisk:
@@ -95,7 +95,7 @@ class MappedDisk:
             if os.fstat(fd).st_dev != self.directory.stat().st_dev:
                 kernel.stop_ext4(fd)
 
-    async def released(self) -> None:
+    async def wait_until_released(self) -> None:
         await asyncio.to_thread(self.release)  # `lose_power` was not called if PID 1 crashed
         await asyncio.to_thread(_await_release)
         # Writes are discarded only after the unmount, so that no process sees them disappear.
@@ -133,13 +133,13 @@ class MappedDisk:
                 active = active._replace(before=_snapshot_sectors())
             case "flush error":
                 healthy = mapper.linear(self._device, self._sectors)
-                active = active._replace(watch=OneShotWatch(healthy, directory))
+                active = active._replace(watch=FlushErrorWatch(healthy, directory))
         self._active[key] = active
         self._apply(directory)
         if active.watch is not None:
             active.watch.start()
 
-    def mend_disk(self, root: Path, key: str) -> bool:
+    def heal_disk(self, root: Path, key: str) -> bool:
         """End the fault of a key, and return whether no other key keeps it active. Idempotent."""
         active = self._active.pop(key, None)
         if active is None:
@@ -294,7 +294,7 @@ def _await_release() -> None:
 
 def _snapshot_sectors() -> int:
     """Return how many sectors of data the fault `lying flush` is keeping in memory."""
-    kept, metadata = mapper.kept_sectors(mapper.status())
+    kept, metadata = mapper.snapshot_usage(mapper.status())
     return kept - metadata
 
 

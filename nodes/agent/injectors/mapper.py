@@ -81,7 +81,7 @@ def logged(device: str, sectors: int, log: str) -> str:
     return f"0 {sectors} log-writes {device} {log}\n"
 
 
-def kept_sectors(status: str) -> tuple[int, int]:
+def snapshot_usage(status: str) -> tuple[int, int]:
     """Return the used and metadata sectors from a snapshot's status: `start length target used/all metadata`."""
     fields = status.split()
     if len(fields) < 5 or "/" not in fields[3]:

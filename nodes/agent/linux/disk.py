@@ -48,7 +48,7 @@ class DataDisk(Protocol):
     def lose_power(self, root: Path) -> None:
         """Drop all unflushed data. `root` is the root directory of the running machine."""
 
-    async def released(self) -> None:
+    async def wait_until_released(self) -> None:
         """Wait until the kernel has released the disk. Call this after the machine was switched off."""
 
     def identity(self) -> str:
@@ -135,7 +135,7 @@ class Ext4Disk:
                     self._surviving_writes = draw(unflushed(mounted, blocks), self._draws)
             kernel.stop_ext4(fd)
 
-    async def released(self) -> None:
+    async def wait_until_released(self) -> None:
         deadline = time.monotonic() + RELEASE_S
         while str(self._backing) in loop_devices().values():  # an unmount frees the device last
             if time.monotonic() > deadline:
@@ -177,7 +177,7 @@ class DirectoryDisk:
     def lose_power(self, root: Path) -> None:
         """Keep everything, because the page cache belongs to the host."""
 
-    async def released(self) -> None:
+    async def wait_until_released(self) -> None:
         """Return at once, because nothing was mounted."""
 
     def identity(self) -> str:

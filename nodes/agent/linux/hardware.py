@@ -78,7 +78,7 @@ class Hardware:
     def pids(self) -> Collection[int]:
         """Return the ids of the machine's processes, even while a power cut ends them."""
         boot = self._boot
-        return () if boot is None else procfs.living(boot.pid_namespace, init=boot.pid).keys()
+        return () if boot is None else procfs.live_processes(boot.pid_namespace, init=boot.pid).keys()
 
     async def install(self) -> None:
         """Switch the machine off, format its disk, and switch it on."""
@@ -170,7 +170,7 @@ class Hardware:
         await boot.end()
         if cable:
             await cable.remove()
-        await self._disk.released()
+        await self._disk.wait_until_released()
         os.close(boot.network)
         self._boot = None
         if self._watch is not None:

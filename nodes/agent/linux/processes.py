@@ -205,7 +205,7 @@ class Supervisor:
 
     def _states(self) -> dict[int, frozenset[str]]:
         boot = self._hardware.boot
-        return {} if boot is None else procfs.living(boot.pid_namespace, init=boot.pid)
+        return {} if boot is None else procfs.live_processes(boot.pid_namespace, init=boot.pid)
 
     async def _wait_until_gone(self, victims: Collection[int]) -> None:
         deadline = time.monotonic() + _SETTLE_S

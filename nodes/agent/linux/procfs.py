@@ -15,7 +15,7 @@ _FLUSH_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}
 """The numbers of fsync and fdatasync."""
 
 
-def living(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
+def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
     """Return the thread states (see proc(5)) of each live process in a PID namespace or below it.
 
     The ids are those of the caller's namespace. The process `init` is left out. Processes that start or exit

@@ -13,7 +13,7 @@ from pathlib import Path
 from harness import files, host, interpreter
 from harness.api.backend import Backend
 from harness.api.capabilities import Clocks, FaultyDisk, ResetsConnections, StallsFlushes
-from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, Elsewhere, require
+from harness.api.machine import CLIENTS, Check, Cluster, ClusterConfig, MissingCapability, require
 from harness.errors import HarnessError, MissingError, UsageError
 from harness.files import temporary_directory
 from harness.randomness import Draws, derive
@@ -29,9 +29,11 @@ from nodes.backends.local.network import PROBE_PORT
 from nodes.backends.local.shaper import BridgeShaper
 from nodes.source_code import OWN_CODE
 
-ELSEWHERE: Mapping[str, Elsewhere] = {
-    ResetsConnections.__name__: Elsewhere("the network of local machines cannot reset connections", ["sim"]),
-    Clocks.__name__: Elsewhere("local machines share the host's clocks", ["sim", "vagrant"]),
+ELSEWHERE: Mapping[str, MissingCapability] = {
+    ResetsConnections.__name__: MissingCapability(
+        "the network of local machines cannot reset connections", ["sim"]
+    ),
+    Clocks.__name__: MissingCapability("local machines share the host's clocks", ["sim", "vagrant"]),
 }
 """The capabilities that only other backends have, and why."""
 
@@ -97,7 +99,7 @@ class LocalCluster(BridgeShaper):
             for name in (*config.names, "trial"):
                 files.claim(self._data / name, contents=True)
         no_ext4 = why_no_ext4(self._data)
-        self.missing: dict[str, str | Elsewhere] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
+        self.missing: dict[str, str | MissingCapability] = {**ELSEWHERE, **missing_capabilities(no_ext4)}
         if no_fuse := no_ext4 or why_no_fuse():
             self.missing |= {capability.__name__: no_fuse for capability in _ON_FUSE}
         faulty = not no_fuse and (config.needs is None or any(each in config.needs for each in _ON_FUSE))

@@ -70,13 +70,13 @@ class LocalMachine(AgentMachine):
             if fault is DiskFault.FULL:
                 await self._fill()
 
-    async def mend_disk(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         fault = await self._disk.ask("end", key)
         if fault == DiskFault.FULL:
             await self._fill()
         return not await self._disk.ask("amounts", fault)
 
-    async def disk_bites(self) -> Mapping[DiskFault, int]:
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         """Count failed system calls for a flush error or a full disk, and affected flushes for other faults."""
         effect_counts = await self._disk.ask("effect_counts")
         return {fault: effect_counts.get(fault, 0) for fault in DiskFault}
@@ -85,7 +85,7 @@ class LocalMachine(AgentMachine):
         """Count the writes that a flush error has failed. For other faults, return how often they took effect."""
         if fault is DiskFault.FLUSH_ERROR:
             return int(await self._disk.ask("refusals"))
-        return (await self.disk_bites())[fault]
+        return (await self.disk_fault_counts())[fault]
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()

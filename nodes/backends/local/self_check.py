@@ -39,7 +39,7 @@ async def _partition(cluster: LocalCluster) -> Check:
     before = await cluster.reach("n1", "n2")
     await cluster.cut("trial", [("n1", "n2"), ("n2", "n1")])
     during = await cluster.reach("n1", "n2")
-    await cluster.mend("trial")
+    await cluster.restore_links("trial")
     after = await cluster.reach("n1", "n2")
     if (before, during, after) == (True, False, True):
         return Check("partitions", True, "a partition was created and healed")

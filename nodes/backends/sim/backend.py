@@ -11,7 +11,7 @@ from harness.errors import HarnessError
 from nodes.backends.links import PacketNetwork
 from nodes.backends.sim.loop import Owner, VirtualLoop
 from nodes.backends.sim.machine import SimulatedMachine
-from nodes.backends.sim.network import Station, TcpNetwork, send_packet
+from nodes.backends.sim.network import NetworkHost, TcpNetwork, send_packet
 from nodes.backends.sim.process import SimulatedKernel, SimulatedProcess
 from nodes.backends.sim.random_streams import RandomStreams
 
@@ -54,7 +54,7 @@ class SimulatedCluster(PacketNetwork):
         self.time = SimulatedTime(loop)
         streams = RandomStreams(config.seed)
         super().__init__(streams.stream)
-        self._clients = Station(CLIENTS)
+        self._clients = NetworkHost(CLIENTS)
         self._stations = {CLIENTS: self._clients}
         self._net = TcpNetwork(loop, self, self._station_of)
         loop.internet = self._net
@@ -100,5 +100,5 @@ class SimulatedCluster(PacketNetwork):
         for endpoint in self._net.connections(one, other).values():
             endpoint.reset()
 
-    def _station_of(self, owner: Owner | None) -> Station:
+    def _station_of(self, owner: Owner | None) -> NetworkHost:
         return owner.kernel.station if isinstance(owner, SimulatedProcess) else self._clients

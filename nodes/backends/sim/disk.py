@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness.api.capabilities import DiskFault
-from nodes.backends.sim.disk_files import Choices, Directory, File, Names, Ranges, failure
+from nodes.backends.sim.disk_files import Choices, Directory, DirectoryTree, File, Ranges, failure
 
 DurabilityWatcher = Callable[[str, Ranges], None]
 """Called with a path and the byte ranges that a flush made durable. A file is first reported, as one range,
@@ -53,7 +53,7 @@ class SimulatedDisk:
     def __init__(self, choices: Choices) -> None:
         self._choices = choices
         self.faults = DiskFaultState()
-        self.names = Names()
+        self.names = DirectoryTree()
         self.used_bytes = 0
         self.identity = self._new_identity()
         self._views: dict[str, list[DiskView]] = {}
@@ -88,7 +88,7 @@ class SimulatedDisk:
     def wipe(self) -> None:
         """Replace the disk with a blank one that has a new `identity`. The faults and the watcher stay."""
         self._release_all()
-        self.names = Names()
+        self.names = DirectoryTree()
         self.used_bytes = 0
         self.identity = self._new_identity()
 

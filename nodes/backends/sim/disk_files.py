@@ -7,9 +7,9 @@ writes are neither torn nor reordered. The file's length reverts to any length t
 flush, and a write that extends the file may end at any sector. Trailing zeros that were never written use no
 memory.
 
-`Names` is the directory tree, with a journal of its unflushed changes. A power cut keeps a prefix of the journal.
-Each change is atomic, including a rename. Flushing any directory makes all earlier changes durable, as on ext4.
-Flushing a file does not make its name durable, because POSIX does not guarantee that.
+`DirectoryTree` is the directory tree, with a journal of its unflushed changes. A power cut keeps a prefix of the
+journal. Each change is atomic, including a rename. Flushing any directory makes all earlier changes durable, as
+on ext4. Flushing a file does not make its name durable, because POSIX does not guarantee that.
 """
 
 import errno
@@ -207,7 +207,7 @@ def failure(code: int, path: Path | str) -> OSError:
     return OSError(code, os.strerror(code), str(path))
 
 
-class Names:
+class DirectoryTree:
     """The directory tree, keyed by absolute path."""
 
     def __init__(self) -> None:

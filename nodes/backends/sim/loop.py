@@ -213,7 +213,7 @@ def _close(task: "asyncio.Task[Any]") -> None:
 T = TypeVar("T")
 
 
-class Internet(Protocol):
+class LoopNetwork(Protocol):
     """The network that makes the loop's connections. `source` is None for the harness's clients."""
 
     async def connect(
@@ -244,7 +244,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.call_exception_handler)
         self.time_ns = self.scheduler.time_ns
-        self.internet: Internet | None = None
+        self.internet: LoopNetwork | None = None
         self._running = self._closed = False
         self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
 

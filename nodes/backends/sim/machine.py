@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from harness import files, plugins
 from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, Point
 from harness.api.injection import Stall
-from harness.api.machine import Completed, OnLine
+from harness.api.machine import CommandResult, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
 from nodes.backends.sim.disk_faults import DiskFaultInjector
@@ -60,7 +60,7 @@ class SimulatedMachine:
         stdin: bytes = b"",
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
-    ) -> Completed:
+    ) -> CommandResult:
         """Raise NodeError: a simulated machine has no commands."""
         raise NodeError(f"{self.name} is simulated: it cannot run {argv[0]}")
 
@@ -171,10 +171,10 @@ class SimulatedMachine:
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         self._injector.begin(key, fault, amount)
 
-    async def mend_disk(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         return self._injector.end(key)
 
-    async def disk_bites(self) -> Mapping[DiskFault, int]:
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         return self._injector.effect_counts()
 
     async def disk_use(self, fault: DiskFault) -> int:

@@ -29,7 +29,7 @@ MAX_RETRANSMIT_NS = 3_000_000_000
 HEADER_BYTES = 60
 
 
-class Station:
+class NetworkHost:
     """A host on the network: a machine, or the host of the clients. Without power, it does not answer."""
 
     def __init__(self, name: str) -> None:
@@ -38,7 +38,7 @@ class Station:
 
 
 def send_packet(
-    scheduler: Scheduler, link: PacketLink, to: Station, then: Callable[[], None], *, probe: bool = False
+    scheduler: Scheduler, link: PacketLink, to: NetworkHost, then: Callable[[], None], *, probe: bool = False
 ) -> None:
     """Send a small packet without retransmission. Call `then` for each copy that arrives."""
 
@@ -68,7 +68,7 @@ class _Segment(Struct, eq=False):
 class Pipe:
     """One direction of a connection, leading to the station `to`. `unread` counts the bytes in flight."""
 
-    def __init__(self, scheduler: Scheduler, link: PacketLink, to: Station) -> None:
+    def __init__(self, scheduler: Scheduler, link: PacketLink, to: NetworkHost) -> None:
         self._scheduler = scheduler
         self._link = link
         self._to = to
@@ -165,7 +165,12 @@ class Endpoint(asyncio.Transport):
     pipe: Pipe
 
     def __init__(
-        self, net: "TcpNetwork", station: Station, owner: Owner | None, peername: tuple[str, int], number: int
+        self,
+        net: "TcpNetwork",
+        station: NetworkHost,
+        owner: Owner | None,
+        peername: tuple[str, int],
+        number: int,
     ) -> None:
         super().__init__({"peername": peername})
         self.number = number
@@ -269,15 +274,15 @@ class ListeningSocket:
 
 
 class TcpNetwork:
-    """All connections of a cluster. This class implements the event loop's `Internet`."""
+    """All connections of a cluster. This class implements the event loop's `LoopNetwork`."""
 
     def __init__(
-        self, loop: VirtualLoop, links: PacketNetwork, station_of: Callable[[Owner | None], Station]
+        self, loop: VirtualLoop, links: PacketNetwork, station_of: Callable[[Owner | None], NetworkHost]
     ) -> None:
         self.loop = loop
         self._links = links
         self._station_of = station_of
-        self.stations: dict[str, Station] = {}
+        self.stations: dict[str, NetworkHost] = {}
         """The machines by their addresses."""
         self.listeners: dict[tuple[str, int], ListeningSocket] = {}
         self._endpoints: dict[Owner, dict[Endpoint, None]] = {}

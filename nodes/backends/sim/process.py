@@ -17,7 +17,7 @@ from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.links import MS
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.loop import Owner, ProcessExited
-from nodes.backends.sim.network import Station, TcpNetwork
+from nodes.backends.sim.network import NetworkHost, TcpNetwork
 from nodes.backends.sim.random_streams import RandomStreams
 
 T = TypeVar("T")
@@ -258,7 +258,7 @@ class SimulatedKernel:
         on_unexpected_exit: OnUnexpectedExit | None,
     ) -> None:
         self.loop = net.loop
-        self.station = Station(name)
+        self.station = NetworkHost(name)
         self.disk = SimulatedDisk(streams.part(f"disk {name}"))
         self.clock = MachineClock()
         self.markers: set[str] = set()

@@ -26,7 +26,7 @@ from harness.api.capabilities import (
     StallsFlushes,
     Switch,
 )
-from harness.api.machine import CLIENTS, ClusterConfig, Elsewhere, OnLine
+from harness.api.machine import CLIENTS, ClusterConfig, MissingCapability, OnLine
 from harness.errors import AckedError, HarnessError, NodeError, UsageError
 from harness.tasks import together
 from nodes.agent.host import MachineFacts, MachineSpec
@@ -104,12 +104,14 @@ class SshMachine(AgentMachine):
         return ClockReading(**await self.host.injectors.read_clocks())
 
 
-_ELSEWHERE: Mapping[type, str | Elsewhere] = {
-    Cloggable: Elsewhere("the network between hosts cannot queue packets", ["sim"]),
-    ResetsConnections: Elsewhere("connections between hosts cannot be reset", ["sim"]),
-    FaultyDisk: Elsewhere("the disks of hosts cannot be made to fail", ["sim", "vagrant"]),
-    StallsFlushes: Elsewhere("the disks of hosts cannot stall their flushes", ["sim", "local", "vagrant"]),
-    CrashPoints: Elsewhere("processes on hosts cannot be crashed at a chosen step", ["sim"]),
+_ELSEWHERE: Mapping[type, str | MissingCapability] = {
+    Cloggable: MissingCapability("the network between hosts cannot queue packets", ["sim"]),
+    ResetsConnections: MissingCapability("connections between hosts cannot be reset", ["sim"]),
+    FaultyDisk: MissingCapability("the disks of hosts cannot be made to fail", ["sim", "vagrant"]),
+    StallsFlushes: MissingCapability(
+        "the disks of hosts cannot stall their flushes", ["sim", "local", "vagrant"]
+    ),
+    CrashPoints: MissingCapability("processes on hosts cannot be crashed at a chosen step", ["sim"]),
 }
 _ANSWER_S = 2.0
 _CHECK_S = 10.0
@@ -118,7 +120,10 @@ MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMach
 
 
 class SshCluster(HostNetwork):
-    """A `Cluster` of remote hosts (also `Watched`). `missing` and `exposed` are complete only after `up`."""
+    """A `Cluster` of remote hosts, which also implements `DetectsUnreachableMachines`.
+
+    `missing` and `exposed` are complete only after `up`.
+    """
 
     backend = "ssh"
 
@@ -235,7 +240,7 @@ class SshCluster(HostNetwork):
         try:
             await together(map(self._check_isolated, self.machines.values()))
         finally:
-            await self.mend(key)
+            await self.restore_links(key)
 
     async def _check_isolated(self, machine: SshMachine) -> None:
         name = machine.name

@@ -74,7 +74,7 @@ class VagrantBackend(Backend):
 
     @contextmanager
     def provision(self, nodes: int, say: OnProgress) -> Iterator[None]:
-        with lifecycle.reserved() as outermost:
+        with lifecycle.lock_cluster() as outermost:
             vms = lifecycle.existing()
             if outermost and (vms is None or vms.settings.temporary):
                 with _temporary(nodes, say):

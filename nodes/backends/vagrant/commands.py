@@ -52,7 +52,7 @@ _VAGRANT = click.option(
 def up(*, nodes: int, provider: str, **choices: Any) -> int:
     """Create and start the machines, and keep them until `down`. Existing machines are kept."""
     begun = time.monotonic()
-    with lifecycle.reserved():
+    with lifecycle.lock_cluster():
         wanted = backend.prepare(nodes, click.echo, provider=Provider(provider), **choices)
         vms = lifecycle.existing()
         if vms is None or vms.settings.temporary:
@@ -95,7 +95,7 @@ def reset() -> int:
     """Revert the machines to their state right after `up`."""
     machines = lifecycle.require()
     begun = time.monotonic()
-    with lifecycle.reserved():
+    with lifecycle.lock_cluster():
         asyncio.run(together(map(machines.reset, machines.settings.names)))
     click.echo(f"{machines.settings.nodes} machines were reset in {time.monotonic() - begun:.1f} s")
     return ExitCode.PASSED
@@ -105,7 +105,7 @@ def reset() -> int:
 @_VAGRANT
 def down() -> int:
     """Remove the machines with their disks and networks, if they exist."""
-    with lifecycle.reserved():
+    with lifecycle.lock_cluster():
         click.echo("the machines are removed" if lifecycle.remove(click.echo) else "no cluster exists")
     return ExitCode.PASSED
 

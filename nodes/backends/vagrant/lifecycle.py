@@ -185,7 +185,7 @@ def remove(on_progress: OnProgress) -> bool:
 
 
 @contextmanager
-def reserved() -> Iterator[bool]:
+def lock_cluster() -> Iterator[bool]:
     """Lock the cluster; raises UsageError if another command has the lock.
 
     Yield False if a parent process already holds the lock for this command, and True otherwise.

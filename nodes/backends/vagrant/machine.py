@@ -17,7 +17,7 @@ from nodes.backends.vagrant.lifecycle import VirtualMachines
 
 
 class VagrantMachine(SshMachine):
-    """A virtual machine with all capabilities of `harness.api.capabilities` except `CountsUse`.
+    """A virtual machine with all capabilities of `harness.api.capabilities` except `CountsDiskUse`.
 
     The hypervisor cuts the power, which ends the agent and all disk and clock faults. Until power is restored,
     this class answers calls without contacting the agent.
@@ -120,11 +120,11 @@ class VagrantMachine(SshMachine):
         async with self._without_stalls():
             await self._injectors.break_disk(key, fault, amount)
 
-    async def mend_disk(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         async with self._without_stalls():
-            return self._off or await self._injectors.mend_disk(key)
+            return self._off or await self._injectors.heal_disk(key)
 
-    async def disk_bites(self) -> Mapping[DiskFault, int]:
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
         """Count unwritten sectors for a lying disk, flushes for a slow one, and failed calls for a full one."""
         total = self._earlier_counts + await self._effect_counts()
         return {fault: total[fault.value] for fault in DiskFault}
@@ -143,7 +143,7 @@ class VagrantMachine(SshMachine):
             return await self._injectors.repair_disk()
 
     async def _effect_counts(self) -> Counter[str]:
-        return Counter({} if self._off else await self._injectors.disk_bites())
+        return Counter({} if self._off else await self._injectors.disk_fault_counts())
 
     def _require_power(self) -> None:
         if self._off:

@@ -47,7 +47,7 @@ from nodes.mirror.side import CopyState, State, WitnessRecord
 from nodes.reference.client import Address, NodeConnection, UnknownError
 from nodes.source_code import OWN_CODE
 from nodes.systems import own_code, planting
-from nodes.systems.own_code import KeptConnections
+from nodes.systems.own_code import ConnectionPool
 from nodes.systems.sql.system import require_users
 from nodes.systems.sqlite import system as sqlite
 
@@ -111,7 +111,7 @@ class MirrorSystem(System):
         )
         alone = Timeout("alone_after_ms", options.alone_after_ms / 1000, 0.001)
         self.timeouts = (lease, takeover, alone) if alone.seconds else (lease, takeover)
-        self._connections = KeptConnections(self._exchange_proofs)
+        self._connections = ConnectionPool(self._exchange_proofs)
         self._processes: dict[str, Process] = {}
         self._directories: dict[str, str] = {}
         """Where the application finds its data on each side."""
@@ -131,7 +131,7 @@ class MirrorSystem(System):
     async def setup(self, cluster: Cluster) -> None:
         self._secret = secrets.token_hex(16)
         bug, port = self._options.bug, self.ports["application"]
-        self._code = planting.code_of(bug) if bug else OWN_CODE
+        self._code = planting.source_with_bug(bug) if bug else OWN_CODE
         self._application: Application = sqlite.Sqlite(self._options, port, self._code)
         if self._options.application == "postgresql":
             from nodes.systems.mirror.postgresql import Postgres  # only this needs a driver

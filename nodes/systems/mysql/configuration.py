@@ -201,7 +201,7 @@ class Flavor(Struct, frozen=True, kw_only=True):
     """The timeouts that must expire before a replica reconnects, with Acked's preset values."""
 
 
-def for_version(origin: str, version: str) -> bool:
+def applies_to_version(origin: str, version: str) -> bool:
     """Return whether a server reads the line at `origin`, which may be in a group such as [mysqld-8.4]."""
     group = re.search(r" in \[\w+-([0-9.]+)\]$", origin)
     return group is None or version.startswith(f"{group[1]}.")
@@ -210,7 +210,7 @@ def for_version(origin: str, version: str) -> bool:
 def filter_for_version(files: Configuration, version: str) -> Configuration:
     """Return the configuration without the groups of other versions."""
     taken, watched = (
-        tuple(line for line in lines if for_version(line.origin, version))
+        tuple(line for line in lines if applies_to_version(line.origin, version))
         for lines in (files.taken, files.watched)
     )
     return replace(files, taken=taken, watched=watched)
@@ -227,7 +227,7 @@ def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version
     return [
         name
         for name, origin in files.left_out.items()
-        if name not in files.loose and for_version(origin, version)
+        if name not in files.loose and applies_to_version(origin, version)
         if not {name, re.sub("^(skip|disable|enable|maximum|autoset)_", "", name)} & listed
         if not re.fullmatch(f"{_PREFIX}(?:{_OF_PLUGINS})", name)
         if not foreign or difflib.get_close_matches(name, listed, cutoff=0.9)

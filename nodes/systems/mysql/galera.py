@@ -46,7 +46,7 @@ from nodes.systems.mysql.risks import flush_risks, procedure
 from nodes.systems.mysql.settings import BaseSettings
 from nodes.systems.mysql.system import MariaDBPrograms
 from nodes.systems.releases import ReleaseOptions
-from nodes.systems.sql.account import COMMAND_S, EmptyDirectories
+from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache
 from nodes.systems.sql.system import SqlSystem, shared_password
 
 _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock_wait_timeout": "3"}
@@ -328,7 +328,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._writer, self._epoch, self._formed = config.nodes[0], 1, False
 
     async def setup(self, cluster: Cluster) -> None:
-        password, empty = shared_password(), EmptyDirectories()
+        password, empty = shared_password(), DataDirectoryCache()
         for name, machine in cluster.machines.items():
             server = self._servers[name] = GaleraServer(machine, self._settings, password, empty)
             server.account.rootless = UserDirectories.__name__ in cluster.missing

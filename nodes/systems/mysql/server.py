@@ -10,9 +10,9 @@ import aiomysql
 from harness.api import Configuration, Machine, NodeError, NodeStatus, Process, Role
 from harness.api.servers import WAIT_S
 from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
-from nodes.systems.mysql.configuration import for_version, unlisted_options
+from nodes.systems.mysql.configuration import applies_to_version, unlisted_options
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
-from nodes.systems.sql.account import EmptyDirectories, ServiceAccount
+from nodes.systems.sql.account import DataDirectoryCache, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import SqlServer
 
@@ -43,7 +43,9 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
     _no_files = "--no-defaults"
     _operator: Mapping[str, str] = {"user": "operator", "init_command": "SET sql_notes = 0"}
 
-    def __init__(self, machine: Machine, settings: SettingsT, password: str, empty: EmptyDirectories) -> None:
+    def __init__(
+        self, machine: Machine, settings: SettingsT, password: str, empty: DataDirectoryCache
+    ) -> None:
         self.machine = machine
         self.account = ServiceAccount(machine, self.user, {"MYSQL_PWD": password})
         self._port = settings.ports["server"]
@@ -61,7 +63,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         await self.account.make_home()
         version = await self._release()
         lines = self._settings.parameters.lines
-        lines[:] = (line for line in lines if for_version(line.origin, version))
+        lines[:] = (line for line in lines if applies_to_version(line.origin, version))
         if (files := self._settings.files) and not files.answers:
             await self._check_options(files, version)
         await self._unpack_empty()

@@ -25,8 +25,8 @@ from nodes.systems.mysql.configuration import (
     NO_BINLOG,
     PLUGIN_LOAD_ADD,
     Flavor,
+    applies_to_version,
     filter_for_version,
-    for_version,
 )
 from nodes.systems.releases import Build, ReleaseOptions
 from nodes.systems.sql.system import FailoverKind, SqlSettings
@@ -78,7 +78,7 @@ class BaseSettings(SqlSettings):
     def _warnings(self) -> Iterator[str]:
         for line in (*self.files.taken, *self.files.watched) if self.files and self._version else ():
             matters = line.name in self.flavor.dialect.durable or line.name == "log_bin"
-            if matters and not for_version(line.origin, self._version):
+            if matters and not applies_to_version(line.origin, self._version):
                 yield f"{line.origin}: {line.name} was ignored: Acked ran {self.flavor.name} {self._version}."
 
 

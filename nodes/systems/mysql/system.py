@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from harness.api import (
+    CustomFaultScenario,
     Deployment,
     Effect,
     Fix,
@@ -21,7 +22,6 @@ from harness.api import (
     Mode,
     NodeError,
     OperationFailed,
-    OwnFaultScenario,
     Procedure,
     Risk,
     ServerSetting,
@@ -32,20 +32,20 @@ from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import LATE_POWER, LATE_RESTART, find_risks, procedure
 from nodes.systems.mysql.server import BaseServer, BinlogServer, SettingsT
 from nodes.systems.mysql.settings import BinlogOptions, BinlogSettings
-from nodes.systems.sql.account import EmptyDirectories
+from nodes.systems.sql.account import DataDirectoryCache
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, OperatedSystem
 
 ServerT = TypeVar("ServerT", bound=BinlogServer)
 
 _APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
 _FAULT_SCENARIOS = {
-    LATE_RESTART: OwnFaultScenario(
+    LATE_RESTART: CustomFaultScenario(
         what="all replicas apply late, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
         after={"kill": InjectionSpec(target="replicas")},
     ),
-    LATE_POWER: OwnFaultScenario(
+    LATE_POWER: CustomFaultScenario(
         what="all replicas apply late, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
@@ -69,7 +69,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
         super().__init__(config)
         options = BinlogOptions.read(config.settings)
         self._settings = BinlogSettings(self._flavor, config, options)
-        self._empty = EmptyDirectories()
+        self._empty = DataDirectoryCache()
         self._configure(self._settings, options.isolation)
         self._fail_over_after(options.failover_after_s)
         if self._settings.semi_sync:

@@ -47,7 +47,7 @@ from nodes.systems.postgresql.configuration import (
 from nodes.systems.postgresql.fixes import postgresql_procedure
 from nodes.systems.postgresql.node import PostgresNode, initdb, packaged_program, prepare_cluster
 from nodes.systems.postgresql.settings import PostgresOptions, PostgresSettings
-from nodes.systems.sql.account import EmptyDirectories
+from nodes.systems.sql.account import DataDirectoryCache
 from nodes.systems.sql.connections import AdminPool
 from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, FailoverKind
 
@@ -149,7 +149,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         """Create the cluster. Only a run's first cluster may be a cached copy: others need a new system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
-            await EmptyDirectories().make(self.account, "new", (self.programs,), initialize)
+            await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
         else:
             await initialize()
         self._created = True

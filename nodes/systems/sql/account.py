@@ -107,7 +107,7 @@ class ServiceAccount:
         return [*user, "env", f"--chdir={self.home}", f"HOME={self.home}", *argv]
 
 
-class EmptyDirectories:
+class DataDirectoryCache:
     """A cache of newly initialized data directories, as archives. All servers of a run share one instance."""
 
     def __init__(self) -> None:

@@ -122,7 +122,11 @@ def test_in_a_simulation_a_process_that_exits_is_a_violation_unless_a_fault_expl
         node="n2", process="store", at_ns=5, status=status, last_line="AssertionError"
     )
     result = run_checker(
-        script, recovered=True, final_primary="n1", unexpected_exits=(unexpected_exit,), strangers=False
+        script,
+        recovered=True,
+        final_primary="n1",
+        unexpected_exits=(unexpected_exit,),
+        external_kills_possible=False,
     )
     assert result.verdict is verdict
     assert "not all nodes recovered: store on n2" in result.summary
@@ -138,7 +142,9 @@ def test_a_process_that_exits_is_a_violation_even_if_the_cluster_could_not_recov
     )
     script = after(injection(0, "kill", "n2"), failover=Failover.MANUAL)
     assert (
-        run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,), strangers=False).verdict
+        run_checker(
+            script, recovered=False, unexpected_exits=(unexpected_exit,), external_kills_possible=False
+        ).verdict
         is Verdict.FAILED
     )
     permitted = run_checker(script, recovered=False, unexpected_exits=(unexpected_exit,))

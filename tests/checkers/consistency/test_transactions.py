@@ -8,7 +8,7 @@ from checkers.consistency.linearizability import Linearizable
 from checkers.consistency.transactions import RunTransactions
 from checkers.consistency.transfers import Transfers
 from checkers.durability.lost_writes import Durability
-from harness.analysis.checking import judge_run
+from harness.analysis.checking import run_checkers
 from harness.api import Mode, Outcome, SettingError, Verdict, contract_for
 from harness.scenario.workloads.standard import bank, list_append
 from tests.support.checkers.recorded_runs import NODES, Script, result_text
@@ -105,7 +105,7 @@ def test_a_run_of_list_append_is_inconclusive_if_all_its_reads_belong_to_a_lost_
     made = script()
     txn(made, ("append", "x", 1), ("get", "x", [1]), at=1)
     made.final("n1", {"x": []})
-    (result,) = (each for each in judge_run(made.run(), (), ()) if each.checker == "transactions")
+    (result,) = (each for each in run_checkers(made.run(), (), ()) if each.checker == "transactions")
     assert result.verdict is Verdict.INCONCLUSIVE and "in the surviving history" in result.summary
 
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.history.record.node_events import EvidenceRecorder, ReportLine
+from harness.history.record.node_events import EvidenceRecorder, NodeOutputLine
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.report import run_page
@@ -50,7 +50,7 @@ def late_failover(directory: Path, mode: str, settings: str = "{}") -> RunResult
     text = LATE_FAILOVER.format(mode=mode, settings=settings)
     result = perform(Recording(directory, scenario_file.parse(text, "the test")))
     last = (directory / "evidence" / "n1.jsonl").read_bytes().splitlines()[-1]
-    cut = msgspec.json.decode(last, type=ReportLine)
+    cut = msgspec.json.decode(last, type=NodeOutputLine)
     assert cut.cut and cut.recv < result.injections[0].from_ns, "the evidence ends before the first fault"
     return result
 
@@ -59,7 +59,7 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "sync", "{bug: absent-member-not-awaited}")
     assert result.verdict is Verdict.FAILED
     assert result.forbidden == result.lost != 0
-    assert run_analysis.analyse(Recording(tmp_path)).forbidden == result.forbidden
+    assert run_analysis.analyze(Recording(tmp_path)).forbidden == result.forbidden
     assert "checked without node events" in run_page.write_run(Recording(tmp_path)).read_text()
 
 

@@ -36,7 +36,7 @@ def test_an_acknowledgement_before_the_primarys_flush_is_a_violation():
     script.stored("n1", (1, 1), at=105)
     result = check(script)
     assert result.verdict is Verdict.FAILED
-    assert result.statistics == {"judged": 1, "short": 1, "unproved": 0}
+    assert result.statistics == {"checked": 1, "short": 1, "unproved": 0}
     assert "n1 stored the write (disk), 4.000 ms after the answer" in result_text(result)
 
 
@@ -224,7 +224,7 @@ def test_an_acknowledgement_that_names_no_entry_proves_nothing():
     script.append(2, at=110)
     result = check(script)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.statistics["judged"] == 1
+    assert result.statistics["checked"] == 1
     assert "without an epoch and offset in the reply" in result_text(result)
 
 

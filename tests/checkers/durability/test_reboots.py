@@ -11,7 +11,7 @@ from harness.api.machine import ClockSample
 from harness.api.system import SystemConfig
 from harness.history.history import Origin
 from harness.history.record import node_events
-from harness.history.record.node_events import EvidenceRecorder, Reported
+from harness.history.record.node_events import EvidenceRecorder, RecordedEvents
 from harness.history.recorder import Spool
 from harness.verdict import Verdict
 from nodes.systems.reference import ReferenceSystem
@@ -39,7 +39,7 @@ class Recorded:
     def stores(self, life: int, first: int, last: int) -> None:
         self.says(life, after=5000, event="stored", epoch=1, first=first, last=last, medium="disk")
 
-    def reported(self, directory: Path) -> Reported:
+    def reported(self, directory: Path) -> RecordedEvents:
         """Have it recorded in a run's directory, with a comparison of the clocks once a second, and read it."""
         recorder = EvidenceRecorder()
         with Spool() as spool:
@@ -60,7 +60,7 @@ class Recorded:
         return node_events.read(directory, NODES, system, ORIGIN)
 
 
-def run_checker(reported: Reported) -> tuple[Verdict, str]:
+def run_checker(reported: RecordedEvents) -> tuple[Verdict, str]:
     script = Script(Mode.QUORUM)
     script.events = list(reported.events)
     result = Retention().check(script.run(clock_error_ns=reported.clock_error_ns))

@@ -10,8 +10,8 @@ from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms
 
 
-def run_checker(script, *, strangers=False, **fields):
-    return Retention().check(script.run(strangers=strangers, **fields))
+def run_checker(script, *, external_kills_possible=False, **fields):
+    return Retention().check(script.run(external_kills_possible=external_kills_possible, **fields))
 
 
 def report_start(script, last, *, at, epoch=1, identity="disk a"):
@@ -109,22 +109,22 @@ def test_rot_may_only_be_taken_for_a_torn_tail_when_the_power_was_cut():
     assert run_checker(script).verdict is Verdict.PASSED
 
 
-def refusing(*faults, strangers=False, **fields):
+def refusing(*faults, external_kills_possible=False, **fields):
     script = explanation(9)
     for fault, node in faults:
         script.injection(fault, node, at=600, until=610)
     script.events.append(Damaged(node="n2", at_ns=ms(900), reason="entry 4 is missing"))
-    return run_checker(script, strangers=strangers, **fields)
+    return run_checker(script, external_kills_possible=external_kills_possible, **fields)
 
 
 def test_refusing_a_real_disk_is_inconclusive_since_others_may_have_damaged_it():
-    assert refusing(strangers=True).verdict is Verdict.INCONCLUSIVE
-    assert run_checker(explanation(0), strangers=True).verdict is Verdict.FAILED
+    assert refusing(external_kills_possible=True).verdict is Verdict.INCONCLUSIVE
+    assert run_checker(explanation(0), external_kills_possible=True).verdict is Verdict.FAILED
 
 
 def test_refusing_a_sealed_disk_is_a_violation_unless_a_fault_damaged_it():
-    assert refusing(strangers=True, sealed=True).verdict is Verdict.FAILED
-    assert refusing(("bit-rot", "n2"), strangers=True, sealed=True).verdict is Verdict.PASSED
+    assert refusing(external_kills_possible=True, sealed=True).verdict is Verdict.FAILED
+    assert refusing(("bit-rot", "n2"), external_kills_possible=True, sealed=True).verdict is Verdict.PASSED
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,10 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
     unexpected_exit = UnexpectedExit(
         node=node, process="store", at_ns=ms(at_ms), status=74, last_line="", log=""
     )
-    assert refusing(strangers=True, sealed=True, unexpected_exits=(unexpected_exit,)).verdict is verdict
+    assert (
+        refusing(external_kills_possible=True, sealed=True, unexpected_exits=(unexpected_exit,)).verdict
+        is verdict
+    )
     assert refusing(unexpected_exits=(unexpected_exit,)).verdict is Verdict.FAILED, (
         "there are no strangers in a simulation"
     )

@@ -280,10 +280,10 @@ def test_copy_counts_at_each_acknowledgement_match_a_brute_force_model(tolerance
         forks = {each.epoch: each for each in run.events if isinstance(each, Elected)}
         writes = [each for each in run.history if each.f == "append"]
         for row, write in enumerate(writes):
-            judged = write.outcome is Outcome.OK and None not in (write.epoch, write.offset)
-            assert bool(copies.judged[row]) is judged, seed
-            assert bool(copies.untraced[row]) is (write.outcome is Outcome.OK and not judged)
-            if not judged:
+            traced = write.outcome is Outcome.OK and None not in (write.epoch, write.offset)
+            assert bool(copies.traced[row]) is traced, seed
+            assert bool(copies.untraced[row]) is (write.outcome is Outcome.OK and not traced)
+            if not traced:
                 assert not copies.unproved[row]
                 continue
             epoch = write.epoch

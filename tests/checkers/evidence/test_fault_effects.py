@@ -4,8 +4,8 @@ from checkers.evidence.fault_effects import (
     active_injections,
     destructions,
     lying_disks,
-    proved_during,
-    suspects,
+    proven_interval,
+    suspect_injections,
 )
 from harness.api.injection import Evidence, Injection
 from tests.support.checkers.recorded_runs import Script, effects, ms
@@ -70,14 +70,14 @@ def test_an_injection_that_failed_may_have_destroyed_until_its_heal():
 
 def test_a_fault_is_certain_from_the_start_of_its_probe_to_the_start_of_its_heal():
     fault = injection("partition", "n1", times=(10, 2_000_020, 3_000_000, 4_000_000))
-    assert proved_during(fault) == (2_000_020, 3_000_000)
+    assert proven_interval(fault) == (2_000_020, 3_000_000)
     probed = replace(fault, injected=(Evidence(what="no answer", shown=True, observed_ms=2),))
-    assert proved_during(probed) == (20, 3_000_000)
+    assert proven_interval(probed) == (20, 3_000_000)
 
 
 def test_a_fault_without_evidence_is_never_certain():
-    assert proved_during(injection("kill", "n1", times=(10, 20, 50, 60), shown=False)) is None
-    assert proved_during(injection("kill", "n1", times=(10, None, 50, 60))) is None
+    assert proven_interval(injection("kill", "n1", times=(10, 20, 50, 60), shown=False)) is None
+    assert proven_interval(injection("kill", "n1", times=(10, None, 50, 60))) is None
 
 
 def test_an_injection_is_active_only_in_intervals_that_it_overlaps():
@@ -102,5 +102,5 @@ def test_suspects_are_the_faults_that_hit_the_node_or_else_the_latest():
         ("n1", 90, [4, 2, 1]),
         ("n1", 5, []),
     ):
-        found = suspects(injections, node=node, since_ns=5, until_ns=until)
+        found = suspect_injections(injections, node=node, since_ns=5, until_ns=until)
         assert [suspect.id for suspect in found] == expected

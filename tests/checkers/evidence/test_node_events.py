@@ -1,13 +1,13 @@
 import numpy as np
 import pytest
 
-from checkers.evidence.node_events import NEVER, ReportIndex
+from checkers.evidence.node_events import NEVER, NodeEventIndex
 from harness.api.events import Degraded, Medium, Started
 from tests.support.checkers.recorded_runs import Script, ms
 
 
 def reports(script):
-    return ReportIndex(script.run().events)
+    return NodeEventIndex(script.run().events)
 
 
 def first(script, offsets, **fields):

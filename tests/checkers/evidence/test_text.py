@@ -1,6 +1,6 @@
 import pytest
 
-from checkers.evidence.text import at, names, rest, runs
+from checkers.evidence.text import at, format_offsets, names, summarize_remaining
 from harness.verdict import Verdict
 
 
@@ -17,12 +17,12 @@ from harness.verdict import Verdict
     ],
 )
 def test_consecutive_entries_are_formatted_as_ranges(entries, expected):
-    assert runs(entries) == expected
+    assert format_offsets(entries) == expected
 
 
 def test_the_summary_of_writes_without_entries_lists_no_offsets():
-    assert rest(Verdict.PASSED, "lost", [(None, None)]).lines == ()
-    assert rest(Verdict.PASSED, "lost", [(None, None)]).title == "1 more: lost"
+    assert summarize_remaining(Verdict.PASSED, "lost", [(None, None)]).lines == ()
+    assert summarize_remaining(Verdict.PASSED, "lost", [(None, None)]).title == "1 more: lost"
 
 
 def test_times_and_node_lists_are_formatted_for_reports():

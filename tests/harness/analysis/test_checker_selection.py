@@ -13,7 +13,7 @@ from harness.analysis import checking
 from harness.api import Inspection
 from harness.cli.command_line import main
 from harness.scenario import overrides, scenario_file
-from harness.scenario.scenario import Asked
+from harness.scenario.scenario import CheckerSpec
 from harness.scenario.yaml_document import ScenarioError
 from harness.verdict import ExitCode
 from nodes import reference
@@ -107,9 +107,9 @@ def test_a_scenario_names_checkers_with_options_and_from_a_file(directory):
     )
     scenario = scenario_file.parse(text, "s.yaml", base=directory)
     assert scenario.checkers == (
-        Asked(name="linearizable"),
-        Asked(name="transfers", options={"consistency": "serializable"}),
-        Asked(name=f"{directory}/mine.py:FewWrites", options={"most": 3}),
+        CheckerSpec(name="linearizable"),
+        CheckerSpec(name="transfers", options={"consistency": "serializable"}),
+        CheckerSpec(name=f"{directory}/mine.py:FewWrites", options={"most": 3}),
     )
     assert scenario_file.parse(scenario_file.dump(scenario), "again.yaml", base=Path("/nowhere")) == scenario
 
@@ -117,7 +117,7 @@ def test_a_scenario_names_checkers_with_options_and_from_a_file(directory):
 def test_a_checker_path_in_an_override_is_relative_to_the_working_directory(directory):
     change = overrides.of_set("checkers=./mine.py:Plain")
     scenario = scenario_file.parse(BASE + "checkers: [copies]\n", "s.yaml", [change], base=Path("/nowhere"))
-    assert scenario.checkers == (Asked(name=f"{directory}/mine.py:Plain"),)
+    assert scenario.checkers == (CheckerSpec(name=f"{directory}/mine.py:Plain"),)
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,9 @@ def test_a_requested_checker_that_does_not_apply_is_inconclusive(directory):
 def check_with(*checkers):
     script = Script(workload=AppendWorkload(*checkers))
     script.append(1, at=1)
-    return [(each.checker, each.verdict, each.summary) for each in checking.judge_run(script.run(), (), ())]
+    return [
+        (each.checker, each.verdict, each.summary) for each in checking.run_checkers(script.run(), (), ())
+    ]
 
 
 def test_a_run_that_no_checker_applies_to_is_inconclusive(directory):
@@ -216,11 +218,11 @@ def test_code_that_a_run_directory_names_runs_only_with_the_trust_option(directo
 def test_a_run_is_checked_by_every_installed_checker_that_fits_it():
     script = mixed_script()
     script.append(1, at=1)
-    usual = [each.checker for each in checking.judge_run(script.run(), (), ())]
+    usual = [each.checker for each in checking.run_checkers(script.run(), (), ())]
     assert usual[:3] == ["durability", "copies", "dirty-read"]
     script.op("txn", [["append", "k", 2]], at=5, value=[["append", "k", 2]])
     run = script.run(inspections={"n1": Inspection(by="fsck")})
-    found = {each.checker for each in checking.judge_run(run, (), ())}
+    found = {each.checker for each in checking.run_checkers(run, (), ())}
     classes = (plugins.lookup(checking.GROUP, name) for name in plugins.installed(checking.GROUP))
     assert found == {cls.name for cls in classes} - {
         "transfers",  # only for bank

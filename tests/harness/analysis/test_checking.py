@@ -5,7 +5,7 @@ import pytest
 from harness.analysis import checking
 from harness.api import Checker, CheckResult, Verdict
 from harness.scenario import assembly
-from harness.scenario.scenario import Asked
+from harness.scenario.scenario import CheckerSpec
 from tests.support.checkers.recorded_runs import Script
 
 
@@ -35,7 +35,7 @@ def check_with(monkeypatch):
         script = Script()
         monkeypatch.setattr(script.workload, "checkers", ())
         script.append(1, at=1)
-        return checking.judge_run(script.run(), asked, [each.name for each in checkers])
+        return checking.run_checkers(script.run(), asked, [each.name for each in checkers])
 
     return check
 
@@ -59,4 +59,4 @@ def test_a_checker_that_cannot_decide_whether_it_fits_is_run(check_with):
 def test_a_checker_that_does_not_fit_runs_only_if_the_scenario_names_it(check_with):
     unfit = Fake("a", Verdict.FAILED, fits=False)
     assert check_with(unfit)[0].summary == "not applicable: it is not for these operations: append"
-    assert check_with(unfit, asked=[Asked(name="a")])[0].verdict is Verdict.FAILED
+    assert check_with(unfit, asked=[CheckerSpec(name="a")])[0].verdict is Verdict.FAILED

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from harness.analysis import checking, run_analysis
-from harness.analysis.grouping import fold
+from harness.analysis.grouping import group_findings
 from harness.api import (
     Checker,
     CheckResult,
@@ -23,7 +23,7 @@ from harness.api import (
     result_of,
     violation,
 )
-from harness.history.record.result import RootCause, RunResult, packed, ranges
+from harness.history.record.result import RootCause, RunResult, format_ids, ranges
 from harness.scenario import assembly
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
@@ -49,8 +49,8 @@ def failover(mode=Mode.SEMI_SYNC, holders=("n1", "n2"), final=(0, 3), **options)
 
 def causes_of(script, **expect):
     run = script.run("n3")
-    checks = checking.judge_run(run, (), ())
-    return fold([*checks, run_analysis.check_expectations(expect, run, checks)])[1]
+    checks = checking.run_checkers(run, (), ())
+    return group_findings([*checks, run_analysis.check_expectations(expect, run, checks)])[1]
 
 
 def test_lost_writes_the_reads_that_saw_them_and_the_broken_list_are_one_cause():
@@ -160,18 +160,20 @@ def check(name, **fields):
     [("a", [(1,), (2, 9)], 1), ("a/rule", [], 1), ("a", [(1,), (9,)], 2), ("a/ru", [(1,)], 2)],
 )
 def test_a_finding_is_grouped_only_if_the_named_cause_explains_all_of_it(follows, through, count):
-    checks, causes = fold([check("b", follows=(follows,), through=through), check("a", operations=(1, 2))])
+    checks, causes = group_findings(
+        [check("b", follows=(follows,), through=through), check("a", operations=(1, 2))]
+    )
     assert len(causes) == count
     assert sorted(place for cause in causes for place in cause.findings) == [(0, 0), (1, 0)]
     assert b"diagnosis" not in msgspec.json.encode(checks)
 
 
 def test_findings_that_follow_from_each_other_are_one_cause():
-    assert len(fold([check("a", follows=("b",)), check("b", follows=("a", "b"))])[1]) == 1
+    assert len(group_findings([check("a", follows=("b",)), check("b", follows=("a", "b"))])[1]) == 1
 
 
 def test_causes_fall_back_to_title_or_summary_and_never_mix_verdicts():
-    _, causes = fold(
+    _, causes = group_findings(
         [
             inconclusive_result("a", "no final state"),
             inconclusive_result("b", "no final state"),
@@ -226,7 +228,7 @@ def test_every_outcome_has_a_headline(verdict, fields, headline):
 
 @given(st.sets(st.integers(0, 40)))
 def test_packed_operation_ids_round_trip(ids):
-    assert [each for part in ranges(packed(ids)) for each in part] == sorted(ids)
+    assert [each for part in ranges(format_ids(ids)) for each in part] == sorted(ids)
 
 
 @pytest.mark.parametrize(
@@ -251,7 +253,7 @@ def test_a_malformed_diagnosis_of_a_plugin_costs_no_other_verdict(fields, monkey
     mine, run = {"sound": Mine("sound"), "odd": Mine("odd", **fields)}, failover().run("n3")
     monkeypatch.setattr(assembly, "checker", lambda asked: mine[asked.name])
     monkeypatch.setattr(run.workload, "checkers", tuple(mine))
-    assert [check.verdict for check in checking.judge_run(run, (), ())] == [Verdict.FAILED, Verdict.ERROR]
+    assert [check.verdict for check in checking.run_checkers(run, (), ())] == [Verdict.FAILED, Verdict.ERROR]
 
 
 @pytest.mark.parametrize("fields", [{"lost": "9" * 5000}, {"steps": [{"at_ns": 10**400, "text": ""}]}])

@@ -1,6 +1,6 @@
 import pytest
 
-from harness.analysis.log_patterns import compiled, logs_in, logs_of_run, search
+from harness.analysis.log_patterns import compile_patterns, logs_in, logs_of_run, search
 from harness.api.machine import LOG_CUT
 from harness.errors import UsageError
 from harness.masking import Mask
@@ -11,7 +11,7 @@ def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "node.log").write_bytes(b"started\npanic: \xff oh\nchecksum 1\npanic: again\n")
     (tmp_path / "n2.log").write_text("checksum 2\n")
-    result = search(logs_in(tmp_path), compiled(["^panic", "checksum [23]", "assert"]), Mask())
+    result = search(logs_in(tmp_path), compile_patterns(["^panic", "checksum [23]", "assert"]), Mask())
     assert (result.verdict, result.summary) == (Verdict.FAILED, "5 lines of 2 logs: 3 found")
     assert [(each.title, each.lines) for each in result.findings] == [
         ("2 lines of logs with ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
@@ -22,12 +22,12 @@ def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
 
 def test_a_truncated_log_is_inconclusive_unless_a_pattern_matches():
     cut = {"n1": ["all is well\n", f"{LOG_CUT}: its limit is reached\n"]}
-    quiet = search(cut, compiled(["panic"]), Mask())
+    quiet = search(cut, compile_patterns(["panic"]), Mask())
     assert (quiet.verdict, quiet.findings[0].lines) == (
         Verdict.INCONCLUSIVE,
         (f"n1:2: {LOG_CUT}: its limit is reached",),
     )
-    assert search(cut | {"n2": ["panic\n"]}, compiled(["panic"]), Mask()).verdict is Verdict.FAILED
+    assert search(cut | {"n2": ["panic\n"]}, compile_patterns(["panic"]), Mask()).verdict is Verdict.FAILED
 
 
 def test_node_reports_are_searched_as_well_as_logs(tmp_path):
@@ -36,21 +36,21 @@ def test_node_reports_are_searched_as_well_as_logs(tmp_path):
     (tmp_path / "logs/n1/node.log").write_text("well\n")
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"panic: \\u0007"}\n')
     (tmp_path / "evidence/n1.clock.jsonl").write_text('{"at_ns":1,"ahead_ns":0,"error_ns":0}\n')
-    found = search(logs_of_run(tmp_path), compiled(["panic"]), Mask())
+    found = search(logs_of_run(tmp_path), compile_patterns(["panic"]), Mask())
     assert (found.verdict, found.findings[0].lines) == (
         Verdict.FAILED,
         ("evidence/n1.jsonl:1: panic: \x07",),
     )
     (tmp_path / "evidence/n1.jsonl").write_text('{"recv":1,"line":"","cut":true}\n')
-    assert search(logs_of_run(tmp_path), compiled(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
+    assert search(logs_of_run(tmp_path), compile_patterns(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
 
 
 def test_logs_without_a_match_pass():
-    assert search({"n1": ["all is well"]}, compiled(["panic"]), Mask()).verdict is Verdict.PASSED
+    assert search({"n1": ["all is well"]}, compile_patterns(["panic"]), Mask()).verdict is Verdict.PASSED
 
 
 def test_a_search_without_logs_is_inconclusive(tmp_path):
-    assert search(logs_in(tmp_path), compiled(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
+    assert search(logs_in(tmp_path), compile_patterns(["panic"]), Mask()).verdict is Verdict.INCONCLUSIVE
 
 
 def test_symbolic_links_among_logs_are_not_followed(tmp_path):
@@ -62,10 +62,10 @@ def test_symbolic_links_among_logs_are_not_followed(tmp_path):
 
 
 def test_only_the_first_matching_lines_are_shown():
-    (found,) = search({"n1": ["panic\n"] * 100}, compiled(["panic"]), Mask()).findings
+    (found,) = search({"n1": ["panic\n"] * 100}, compile_patterns(["panic"]), Mask()).findings
     assert (found.title, len(found.lines)) == ("100 lines of logs with panic", 5)
 
 
 def test_an_invalid_regular_expression_is_a_usage_error():
     with pytest.raises(UsageError, match=r"--log-pattern \(: not a regular expression"):
-        compiled(["ok", "("])
+        compile_patterns(["ok", "("])

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from harness.analysis.step_preconditions import Observed, establish
+from harness.analysis.step_preconditions import Observed, evaluate
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.history.history import Operation, Outcome
-from harness.history.record.result import Fact
+from harness.history.record.result import PreconditionResult
 from harness.scenario import scenario_file
 from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.scenario.yaml_document import ScenarioError
@@ -36,14 +36,14 @@ def says(node: str, *roles: Role | None) -> list[StatusSample]:
     return [StatusSample(at_ns=at * S, node=node, role=role) for at, role in enumerate(roles, 12)]
 
 
-def fact(precondition: Precondition, *seen: Seen, injection: Injection = CUT) -> Fact:
+def fact(precondition: Precondition, *seen: Seen, injection: Injection = CUT) -> PreconditionResult:
     """Return the fact at second 60."""
     observed = Observed(
         [injection, *(each for each in seen if isinstance(each, Injection))],
         [each for each in seen if isinstance(each, Operation)],
         [each for each in seen if isinstance(each, StatusSample)],
     )
-    found = establish(precondition, injection, observed, 60 * S, during=True)
+    found = evaluate(precondition, injection, observed, 60 * S, during=True)
     assert found
     return found
 
@@ -111,10 +111,10 @@ def test_an_old_primary_has_returned_if_it_has_its_disk_and_gets_writes() -> Non
 
 def test_a_fault_must_affect_all_its_targets_and_enough_of_them() -> None:
     assert (
-        fact(Precondition(PreconditionKind.STRUCK)).met
-        and not fact(Precondition(PreconditionKind.STRUCK, count=2)).met
+        fact(Precondition(PreconditionKind.TOOK_EFFECT)).met
+        and not fact(Precondition(PreconditionKind.TOOK_EFFECT, count=2)).met
     )
-    assert not fact(Precondition(PreconditionKind.STRUCK), injection=replace(CUT, spared=("n2",))).met
+    assert not fact(Precondition(PreconditionKind.TOOK_EFFECT), injection=replace(CUT, spared=("n2",))).met
 
 
 def test_a_full_disk_with_too_few_writes_has_missed_its_precondition() -> None:

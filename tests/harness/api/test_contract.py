@@ -91,8 +91,8 @@ def test_each_mode_elects_only_with_enough_voters(mode, settings, enough, too_fe
 def test_after_a_power_cut_an_election_needs_the_last_primary_or_intact_logs():
     contract = contract_for(Mode.SEMI_SYNC_MEMORY, NODES[:3])
     assert contract.elects(("n1", "n2"))
-    assert not contract.elects(("n1", "n2"), doubtful=("n2",), last="n3")
-    assert contract.elects(("n1", "n2"), doubtful=("n1", "n2"), last="n1")
+    assert not contract.elects(("n1", "n2"), after_power_cut=("n2",), last="n3")
+    assert contract.elects(("n1", "n2"), after_power_cut=("n1", "n2"), last="n1")
 
 
 def test_a_witness_has_a_vote_but_no_log():

@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 from harness import interpreter
-from harness.api import Completed, sharing
-from nodes.systems.sql.account import EmptyDirectories, ServiceAccount
+from harness.api import CommandResult, sharing
+from nodes.systems.sql.account import DataDirectoryCache, ServiceAccount
 
 
 class ThisHost:
@@ -18,7 +18,7 @@ class ThisHost:
     async def run(self, argv, *, stdin, **_):
         done = await asyncio.to_thread(subprocess.run, argv, input=stdin, capture_output=True)
         assert max(len(stdin), len(done.stdout)) <= 4 << 20
-        return Completed(returncode=done.returncode, stdout=done.stdout, stderr=done.stderr)
+        return CommandResult(returncode=done.returncode, stdout=done.stdout, stderr=done.stderr)
 
 
 class OwnAccount(ServiceAccount):
@@ -53,7 +53,7 @@ def test_later_runs_copy_a_large_data_directory_unless_its_recipe_differs(tmp_pa
             (tmp_path / run / "new").mkdir()
             (tmp_path / run / "new/data").write_bytes(os.urandom(7 << 20))
 
-        asyncio.run(EmptyDirectories().make(account, "new", [recipe], initialize))
+        asyncio.run(DataDirectoryCache().make(account, "new", [recipe], initialize))
         assert [path.name for path in (tmp_path / run).iterdir()] == ["new"]
         return hash((tmp_path / run / "new/data").read_bytes())
 

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from harness.api.contract import Mode
 from harness.batch import attempts, batch_directory, shrinker
-from harness.batch.counterexamples import ShrinkOrder
+from harness.batch.counterexamples import ShrinkRequest
 from harness.batch.records import JournalEntry, failed_causes
 from harness.batch.simulation import SimulationRequest, simulate, unchecked_result
 from harness.batch.suite import PlannedRun
 from harness.files import Scratch
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.report import sequence
 from harness.run import lifecycle
 from harness.run.interrupts import Interrupts
@@ -49,7 +49,7 @@ def to_script(scenario: Scenario) -> tuple[Scenario, ...]:
 
 def shrink_scenario(scenario: Scenario, key: str, maker: attempts.Attempts, directory: Path) -> Scenario:
     async def main() -> None:
-        order = ShrinkOrder(
+        order = ShrinkRequest(
             batch=directory, test_case="test_case", subject="store", key=key, scenario=scenario
         )
         await order.shrink(maker, math.inf)
@@ -141,7 +141,7 @@ class RuleBasedAttempts(attempts.Attempts):
         self._rule = rule
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
-        summary = summarise(unchecked_result(planned.scenario), directory=None)
+        summary = summarize(unchecked_result(planned.scenario), directory=None)
         if key := self._rule(planned.scenario):
             cause = RootCause(verdict=Verdict.FAILED, checker=key.split("/")[0], key=key, title="lost")
             summary = replace(summary, verdict=Verdict.FAILED, causes=(cause,))

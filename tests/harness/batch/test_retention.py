@@ -63,7 +63,7 @@ def test_expired_runs_are_chosen_first_and_violations_last(
 ) -> None:
     runs = [retention.describe(path, datetime.fromisoformat(path.name[:16])) for path in root.iterdir()]
     runs = [replace(run, failure=run.directory) for run in runs]
-    surplus = retention.choose_surplus(
+    surplus = retention.choose_runs_to_delete(
         runs, expired=lambda run: f"-{expired}-" in run.directory, most_bytes=most_bytes
     )
     assert [run.directory.split("-")[1] for run in surplus] == chosen

@@ -14,8 +14,8 @@ from harness.batch.records import JournalEntry
 from harness.history.record import starvation
 from harness.history.record.result import RunResult
 from harness.history.record.run_state import STATE_FILE, RunState
-from harness.history.record.starvation import Starved
-from harness.history.record.summary import FirstTry, summarise
+from harness.history.record.starvation import StarvationPeriod
+from harness.history.record.summary import FirstAttempt, summarize
 from harness.report import batch_report, summary_text
 from harness.verdict import Verdict
 from tests.support.fakes.batch import entry, work
@@ -74,7 +74,7 @@ def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried(tm
     ],
 )
 def test_a_retry_that_was_cut_short_counts_only_with_a_violation(second: JournalEntry, outcome: str) -> None:
-    first = FirstTry(verdict=Verdict.INCONCLUSIVE, why="", directory="")
+    first = FirstAttempt(verdict=Verdict.INCONCLUSIVE, why="", directory="")
     assert retries.combine(inconclusive_entry(), first, second).summary.outcome == outcome
 
 
@@ -121,14 +121,16 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
 def test_cpu_starvation_explains_only_errors_at_the_same_time(
     tmp_path: Path, injections: tuple[Injection, ...], course: RunState, starved_s: int, reported: bool
 ) -> None:
-    starved = Starved(from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0)
+    starved = StarvationPeriod(
+        from_ns=starved_s * S, until_ns=starved_s * S + S // 2, late_s=0.5, waiting=1.0
+    )
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
     check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
     result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, injections=injections)
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
-    summary = replace(summarise(result, directory=None), backend="local")
+    summary = replace(summarize(result, directory=None), backend="local")
     first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is reported

@@ -20,7 +20,7 @@ from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.simulation import SimulationRequest
 from harness.batch.suite import PlannedRun, RecordingPolicy
-from harness.batch.workers import LIVES
+from harness.batch.workers import MAX_WORKER_CRASHES
 from harness.files import in_memory
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
@@ -90,7 +90,7 @@ def test_a_run_that_kills_every_worker_is_an_error_and_keeps_its_scenario(
             return await make(maker, tmp_path)
 
     summary = asyncio.run(main()).summary
-    assert (summary.verdict, len(started)) == (Verdict.ERROR, LIVES)
+    assert (summary.verdict, len(started)) == (Verdict.ERROR, MAX_WORKER_CRASHES)
     assert summary.error.startswith("3 workers in a row crashed during this run: no memory")
     assert scenario_file.load(tmp_path / "run.yaml") == SHORT
 

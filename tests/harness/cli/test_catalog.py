@@ -13,7 +13,7 @@ from harness import plugins
 from harness.cli import catalog
 from harness.cli.command_line import main
 from harness.scenario import assembly
-from harness.scenario.scenario import Asked
+from harness.scenario.scenario import CheckerSpec
 from nodes.backends.sim.backend import SimulatedCluster
 
 pytestmark = pytest.mark.slow
@@ -66,7 +66,7 @@ def test_each_option_of_a_checker_has_a_meaning_and_a_valid_default() -> None:
     for name in plugins.installed("acked.checkers"):
         assert all(field["meaning"] for field in checkers[name]["fields"])
         options = {key: value for key, value in defaults(checkers[name]).items() if value is not None}
-        assembly.checker(Asked(name=name, options=options))
+        assembly.checker(CheckerSpec(name=name, options=options))
 
 
 def test_a_mode_is_listed_with_its_machines_and_default_settings() -> None:

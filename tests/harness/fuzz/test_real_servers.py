@@ -86,7 +86,7 @@ def test_faults_last_as_long_as_the_timeouts_of_the_system() -> None:
     assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
     fuzz_target = target.fuzz_target(system="redis")
     for parent in slow:
-        child = scenarios.mutated(parent, 1, fuzz_target)
+        child = scenarios.mutate(parent, 1, fuzz_target)
         assert len({step.at_s for step in parent.faults} - {step.at_s for step in child.faults}) <= 1
 
 

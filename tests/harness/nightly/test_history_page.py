@@ -124,7 +124,12 @@ def test_waiting_and_removed_test_cases_are_shown_as_such(tmp_path):
 
 
 def test_a_planted_bug_that_was_found_is_not_a_failure(tmp_path):
-    save(tmp_path, 0, *(replace(each, provoked=True) for each in (run("a", "lost"), run("b"))), commit="c0")
+    save(
+        tmp_path,
+        0,
+        *(replace(each, expects_violation=True) for each in (run("a", "lost"), run("b"))),
+        commit="c0",
+    )
     page = page_of(tmp_path)
     assert (results(page), commits(page)) == (["inconclusive", "passed"], [])
 

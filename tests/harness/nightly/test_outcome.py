@@ -204,7 +204,7 @@ def test_the_nightly_run_after_a_damaged_nightly_run_is_inconclusive():
 
 @pytest.mark.parametrize(("keys", "verdict"), [(["lost"], "passed"), ([], "inconclusive")])
 def test_a_planted_bug_must_be_found_and_is_no_finding(keys, verdict):
-    runs = [replace(each, provoked=True) for each in (run("a"), run("a", *keys, seed=2, **LOSS))]
+    runs = [replace(each, expects_violation=True) for each in (run("a"), run("a", *keys, seed=2, **LOSS))]
     tonight = nightly_run("2", *runs, fixed_seeds={"a": (1, 2, 3)})
     result = conclude(tonight, past(nightly_run("1", run("a"))))
     assert (result.verdict, result.findings, result.lost, result.test_cases[0].missed_seeds) == (

@@ -118,7 +118,7 @@ def test_each_seed_of_a_generated_test_case_generates_its_own_faults_within_the_
         "}\n- {generated: [pause], modes: sync, backend: sim, set: {nodes: 5, workload.rate: 7}"
     ).test_cases
     generated = [test_case.scenario_of(seed) for seed in range(5)]
-    assert (test_case.name, test_case.provoked) == ("generated.reference.sync.sim", False)
+    assert (test_case.name, test_case.expects_violation) == ("generated.reference.sync.sim", False)
     assert {(each.mode, each.nodes, each.rate) for each in generated} == {("sync", 5, 7)}
     assert {step.fault for each in generated for step in each.faults} - {"promote"} == {"pause"}
     assert len({str(each.faults) for each in generated}) == 5
@@ -142,7 +142,7 @@ def test_a_pattern_gives_a_test_case_for_each_planted_bug(load):
         each.test_case.scenario for each in test_cases
     }
     assert all(
-        each.provoked and each.scenario_of(9).settings["bug"] == each.test_case.scenario
+        each.expects_violation and each.scenario_of(9).settings["bug"] == each.test_case.scenario
         for each in test_cases
     )
 

@@ -69,7 +69,7 @@ def test_a_resumed_nightly_run_makes_exactly_the_remaining_runs():
     [
         [run("a", hung=True)],
         [run("a", skipped="no root")],
-        [replace(run("a", "lost"), provoked=True)],
+        [replace(run("a", "lost"), expects_violation=True)],
         [run("a", seed=n, verdict=Verdict.ERROR) for n in range(3)],
     ],
 )

@@ -7,7 +7,7 @@ from harness.analysis import preconditions
 from harness.api.checker import not_applicable, result_of
 from harness.api.injection import Evidence, Injection, idle
 from harness.history.record.result import RunResult
-from harness.history.record.summary import FirstTry, summarise
+from harness.history.record.summary import FirstAttempt, summarize
 from harness.report import confidence
 from harness.scenario.scenario import FaultStep
 from harness.verdict import Verdict
@@ -19,7 +19,7 @@ CLEAN = RunResult(
 
 
 def run(**changes):
-    return summarise(replace(CLEAN, **changes), directory=None)
+    return summarize(replace(CLEAN, **changes), directory=None)
 
 
 def test_the_risk_bound_follows_the_rule_of_three():
@@ -62,7 +62,7 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
         run(lost=1, verdict=Verdict.INCONCLUSIVE),
         run(lost=1, backend="sim", failovers=1),
         run(verdict=Verdict.FAILED),
-        replace(run(), first_try=FirstTry(verdict=Verdict.ERROR, why="", lost=1, directory="")),
+        replace(run(), first_try=FirstAttempt(verdict=Verdict.ERROR, why="", lost=1, directory="")),
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):

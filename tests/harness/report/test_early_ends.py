@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from harness.analysis.run_analysis import analyse
+from harness.analysis.run_analysis import analyze
 from harness.errors import NodeError
 from harness.history.record.recording import Recording
 from harness.report import run_page, summary_text
@@ -29,7 +29,7 @@ def test_a_system_that_does_not_start_has_only_its_error(tmp_path, monkeypatch):
 def test_a_killed_harness_is_one_cause(tmp_path):
     lifecycle.perform(recording(tmp_path))
     (tmp_path / "course.json").unlink()
-    (cause,) = analyse(Recording(tmp_path)).causes
+    (cause,) = analyze(Recording(tmp_path)).causes
     assert cause.title == "the harness was killed before the run was over"
 
 

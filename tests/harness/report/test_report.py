@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import files
-from harness.analysis.grouping import fold
+from harness.analysis.grouping import group_findings
 from harness.api import ExplanationStep, sharing
 from harness.api.checker import CheckResult, Finding
 from harness.api.contract import Mode, contract_for
@@ -137,7 +137,7 @@ def info(text: str) -> RunInfo:
 
 def verification(text: str = "plain") -> BatchResult:
     """Return a result with a test case for each verdict and one that was not run."""
-    run = summary.summarise(page(text).result, directory=Path("test_cases", text))
+    run = summary.summarize(page(text).result, directory=Path("test_cases", text))
     test_cases = [
         TestCaseResult(
             name=text, state=TestCaseState.of(verdict), headline=text, why=text, runs=1,
@@ -247,7 +247,7 @@ def test_long_lines_of_errors_are_not_shortened() -> None:
         page("plain"), result=replace(result, checks=checks)
     ))).text  # fmt: skip
     assert text.count(long) == 1
-    folded, causes = fold(checks)
+    folded, causes = group_findings(checks)
     terminal_lines = list(summary_text.finding(replace(result, checks=folded, causes=causes, error=None)))
     assert f"    {long}" in terminal_lines
     assert sum("long)" in line for line in terminal_lines) == 1
@@ -363,7 +363,7 @@ def test_a_directory_without_results_is_named(tmp_path: Path, content: bytes | N
 
 def junit_of(verdict: Verdict, *, skipped: str | None = None) -> str:
     result = replace(page(HOSTILE, verdict).result, skipped=skipped)
-    return junit.of_run(summary.summarise(result, directory=None)).decode()
+    return junit.of_run(summary.summarize(result, directory=None)).decode()
 
 
 def test_junit_maps_each_verdict() -> None:

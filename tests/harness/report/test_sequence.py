@@ -19,7 +19,7 @@ from harness.history.history import History, Operation, Outcome
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause
 from harness.report import run_page, sequence
-from harness.report.sequence import CLIENTS, Chart, Gap, Row, excerpt, fold_repeats, mark_cause
+from harness.report.sequence import CLIENTS, Chart, Gap, Row, collapse_repeats, excerpt, mark_cause
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.workloads.standard import append
@@ -58,7 +58,7 @@ LOSS = RootCause(
 
 def chart_of(directory: Path) -> Chart:
     recording = Recording(directory)
-    return sequence.build_chart(recording, run_analysis.analyse(recording).causes)
+    return sequence.build_chart(recording, run_analysis.analyze(recording).causes)
 
 
 def make_row(at_s: float, text: str, *, who: str | None = "n1", kind: str = "routine") -> Row:
@@ -109,7 +109,7 @@ def test_padding_is_left_out_and_short_words_are_kept_whole() -> None:
 def test_repeated_events_of_a_node_are_collapsed() -> None:
     again = [make_row(number, "CUTS 2:3 off its log", kind="major") for number in range(50)]
     other = make_row(20.5, "CUTS 2:3 off its log", who="n2", kind="major")
-    rows = fold_repeats(sorted([*again, other], key=lambda row: row.at_ns))
+    rows = collapse_repeats(sorted([*again, other], key=lambda row: row.at_ns))
     assert rows == [
         again[0],
         again[1],
@@ -121,7 +121,7 @@ def test_repeated_events_of_a_node_are_collapsed() -> None:
 def test_few_repeats_and_client_calls_are_not_collapsed() -> None:
     few = [make_row(number, "has 1:1 on disk") for number in range(5)]
     calls = [make_row(10 + number, "→ append", who=CLIENTS, kind="call") for number in range(9)]
-    assert fold_repeats([*few, *calls]) == [*few, *calls]
+    assert collapse_repeats([*few, *calls]) == [*few, *calls]
 
 
 @pytest.mark.parametrize(("acknowledged", "last"), [(500, 799), (900, 899)])

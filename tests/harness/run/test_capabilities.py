@@ -6,8 +6,8 @@ import pytest
 
 from harness import plugins
 from harness.api import Fault, capabilities
-from harness.api.machine import Elsewhere
-from harness.run.capabilities import feasible, lacking, needed
+from harness.api.machine import MissingCapability
+from harness.run.capabilities import apply_fallbacks, lacking, needed
 from harness.scenario.scenario import FaultStep
 
 
@@ -46,14 +46,14 @@ def test_an_unavailable_fault_is_replaced_by_its_fallback() -> None:
     wish = (step, plugins.load(Fault, "power-cut")({}))
     plain = (FaultStep(fault="power-cut", at_s=2), wish[1])
     unable = NoCapabilities()
-    (changed, fault), untouched = feasible([wish, plain], cluster=unable, system=unable)
+    (changed, fault), untouched = apply_fallbacks([wish, plain], cluster=unable, system=unable)
     assert changed == FaultStep(fault="kill", target="n1", at_s=1.5, bind="dead")
     assert type(fault) is plugins.load(Fault, "kill")
     assert untouched == plain
     able = NoCapabilities()
     able.missing = {}
     able.machines = {"n1": SimpleNamespace(cut_power=str, restore_power=str, powered=str)}
-    assert feasible([wish], cluster=able, system=able) == (wish,)
+    assert apply_fallbacks([wish], cluster=able, system=able) == (wish,)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_only_machines_on_which_the_system_runs_are_advised(
     advised: list[str], simulated: bool, advice: str
 ) -> None:
     cluster = NoCapabilities()
-    cluster.missing = {"PowerControl": Elsewhere("they have no plug", advised)}
+    cluster.missing = {"PowerControl": MissingCapability("they have no plug", advised)}
     system = SimpleNamespace(name="idea", simulated_program="idea") if simulated else NoCapabilities()
     plan = [(FaultStep(fault="power-cut", at_s=0), plugins.load(Fault, "power-cut")({}))]
     assert str(lacking(plan, cluster=cluster, system=system)).endswith(f"they have no plug{advice}")

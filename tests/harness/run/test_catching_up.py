@@ -102,4 +102,4 @@ def test_a_replica_that_applies_its_log_before_a_promotion_catches_up():
     ],
 )
 def test_a_primary_can_write_only_with_the_replicas_that_its_mode_needs(mode, offsets, primary):
-    assert watch_progress(mode, offsets).able_primary(5) == primary
+    assert watch_progress(mode, offsets).primary_with_quorum(5) == primary

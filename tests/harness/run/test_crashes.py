@@ -94,9 +94,9 @@ def test_a_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_ve
     line = describe_unexpected_exits(result.unexpected_exits)[0]
     assert line.endswith(WORDS)
     assert f"  died: {line}" in list(summary_text.lines(result))
-    assert summary.summarise(result, directory=None).unexpected_exits == result.unexpected_exits
+    assert summary.summarize(result, directory=None).unexpected_exits == result.unexpected_exits
     assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
-    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.unexpected_exits == result.unexpected_exits, "it is on record"
 
 

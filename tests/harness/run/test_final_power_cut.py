@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from checkers.durability.lost_writes import Durability
-from harness.analysis.run_analysis import analyse
+from harness.analysis.run_analysis import analyze
 from harness.api import Mode, Verdict
 from harness.history.history import History
 from harness.history.record.recording import Recording
@@ -34,7 +34,7 @@ def test_a_correct_store_passes_after_the_power_cut(mode: Mode, tmp_path: Path) 
     assert (result.verdict, result.lost, result.rto, result.faults.proved) == (Verdict.PASSED, 0, None, 1)
     assert [(each.fault, each.targets) for each in result.injections] == [("power-cut", ("n1", "n2", "n3"))]
     assert result.clients_s < 1.1
-    assert analyse(Recording(tmp_path)).checks == result.checks
+    assert analyze(Recording(tmp_path)).checks == result.checks
 
 
 def test_the_power_cut_shows_data_that_was_only_in_memory(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from harness.history.record import run_state
 from harness.history.record.result import RunResult
 from harness.report import summary_text
 from harness.run import final_reads
-from harness.run.session import SURE
+from harness.run.session import ABSENT_CONFIRMATIONS
 from harness.verdict import Verdict
 from tests.support.effort import sample
 from tests.support.fakes.run import KILL, FakeRun
@@ -102,7 +102,7 @@ def test_of_a_batch_only_the_keys_that_do_not_exist_are_lost(tmp_path: Path) -> 
 
 def test_a_key_that_a_repeated_read_finds_is_not_lost(tmp_path: Path) -> None:
     system = KeyLosingSystem()
-    system.gone, system.denials = {f"k{RESERVED // 10}"}, SURE - 1
+    system.gone, system.denials = {f"k{RESERVED // 10}"}, ABSENT_CONFIRMATIONS - 1
     fake, result = run_with_kill(tmp_path, system)
     assert (result.verdict, result.lost) == (Verdict.PASSED, 0), fake.found(result)
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from harness.analysis.run_analysis import analyse
+from harness.analysis.run_analysis import analyze
 from harness.api.observer import Observer
 from harness.history.record.recording import Recording
 from harness.run import lifecycle, recovery
@@ -45,7 +45,7 @@ def verdicts(directory, text, phase=None, after_s=0, signals=1):
     recording = Recording(directory, scenario_file.parse(COMMON + text, "s.yaml"))
     result = lifecycle.perform(recording, interrupts=user.interrupts, observer=user)
     assert user.interrupts.stop.is_set() is bool(phase)
-    return {result.verdict, analyse(Recording(directory)).verdict}
+    return {result.verdict, analyze(Recording(directory)).verdict}
 
 
 @pytest.mark.parametrize("signals", [1, 2])

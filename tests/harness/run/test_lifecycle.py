@@ -75,7 +75,7 @@ def test_the_record_can_be_checked_again(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.system.lose = {RESERVED + 5}
     result = fake.execute()
-    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.FAILED
     assert (again.verdict, again.checks, again.injections) == (
         result.verdict,
@@ -203,7 +203,7 @@ def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path
     assert warnings == [*result.warnings], "the observer gets each warning"
     assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
     assert any("the evidence of n1 ends at its limit of 1 MB" in warning for warning in result.warnings)
-    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.PASSED
 
 
@@ -336,7 +336,7 @@ def test_a_recovery_that_was_broken_off_is_unknown(tmp_path: Path, expected: boo
     went = run_state.read(tmp_path)
     assert went is not None
     assert (went.recovered, went.interrupted) == (None, True)
-    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.INCONCLUSIVE
     assert "expectations" in [check.checker for check in again.checks]
 
@@ -569,7 +569,7 @@ def test_the_second_interrupt_heals_and_stops(tmp_path: Path) -> None:
     assert fake.faults[0].heals >= 1
     assert fake.cluster.machines["n2"].running
     assert fake.cluster.downs == 1
-    (injection,) = run_analysis.analyse(
+    (injection,) = run_analysis.analyze(
         Recording(tmp_path, system=fake.system, workload=fake.workload)
     ).injections  # type: ignore[arg-type]
     assert injection.heal_proven
@@ -653,7 +653,7 @@ def test_being_cancelled_heals_tears_down_and_keeps_the_record(tmp_path: Path, p
     went = run_state.read(tmp_path)
     assert went is not None
     assert went.interrupted
-    again = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.INCONCLUSIVE
 
 
@@ -734,7 +734,7 @@ def test_a_killed_harness_leaves_a_record_that_does_not_pass(tmp_path: Path) -> 
     fake = FakeRun(tmp_path, KILL)
     fake.execute()
     (tmp_path / "course.json").unlink()
-    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict in (Verdict.INCONCLUSIVE, Verdict.FAILED)
     assert "the harness was killed before the run was over" in fake.found(result)
     assert not result.interrupted, "nobody asked it to stop"
@@ -744,7 +744,7 @@ def test_a_harness_that_was_killed_during_the_analysis_does_not_pass(tmp_path: P
     fake = FakeRun(tmp_path, KILL)
     assert fake.execute().verdict is Verdict.PASSED
     (tmp_path / "results.json").unlink()
-    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.verdict is Verdict.INCONCLUSIVE
     assert "the harness was killed before it had checked the run" in fake.found(result)
 
@@ -754,23 +754,23 @@ def test_a_truncated_history_is_checked_with_a_warning(tmp_path: Path) -> None:
     fake.execute()
     path = tmp_path / "history.jsonl"
     path.write_bytes(path.read_bytes()[:-4])
-    result = run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+    result = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert result.warnings == ("the last line of the history was cut off and is left out",)
     path.write_bytes(path.read_bytes().replace(b'"call"', b'"cull"', 1))
     with pytest.raises(DamagedError, match=r"history.jsonl:\d+: damaged line"):
-        run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+        run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
 
 
 def test_the_analysis_refuses_a_directory_without_a_run_and_a_damaged_run(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"not the directory of a run: there is no scenario.json in it"):
-        run_analysis.analyse(Recording(tmp_path))
+        run_analysis.analyze(Recording(tmp_path))
     fake = FakeRun(tmp_path)
     fake.execute()
     for name in ("scenario.json", "course.json"):
         whole = (tmp_path / name).read_bytes()
         (tmp_path / name).write_bytes(whole[:-10])
         with pytest.raises(DamagedError, match=f"{name}: damaged"):
-            run_analysis.analyse(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
+            run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
         (tmp_path / name).write_bytes(whole)
 
 

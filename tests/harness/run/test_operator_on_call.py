@@ -32,7 +32,7 @@ def test_the_operator_waits_for_every_node_that_has_its_disk(
     monkeypatch.setattr(recovery, "_promote_most_advanced", promote := AsyncMock())
 
     async def one_round():
-        task = asyncio.create_task(recovery.stand_by(run))
+        task = asyncio.create_task(recovery.run_on_call_operator(run))
         await asyncio.sleep(0)
         assert task.cancel(), "the operator stays for a second recovery"
 

@@ -14,7 +14,7 @@ from harness.history.history import History, Invocation, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Spool
 from harness.run import readiness
-from harness.run.session import own_session
+from harness.run.session import harness_session
 from tests.support.fakes.store import Appends, FakeClient, FakeCluster, FakeSystem, open_run
 
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ def attempt(
             machine.running = True
         with Spool() as spool:
             run = open_run(spool, directory, system)
-            async with own_session(run) as session:
+            async with harness_session(run) as session:
                 return await readiness.write_until_acknowledged(
                     run, session, deque(writes(count)), deadline_s, degraded=degraded
                 )
@@ -177,7 +177,7 @@ def test_the_wait_for_a_crashed_primary_ends_early_only_if_nothing_can_replace_i
             run.cluster.config.on_unexpected_exit(
                 UnexpectedExit(node="n1", process="store", at_ns=0, status=1)
             )
-            async with own_session(run) as session, asyncio.timeout(30 if gives_up else 0.3):
+            async with harness_session(run) as session, asyncio.timeout(30 if gives_up else 0.3):
                 await readiness.write_until_acknowledged(run, session, deque(writes(999)), 60)
 
     with pytest.raises(NodeError if gives_up else TimeoutError):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness.history.record.recording import Recording
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.report import markdown, run_page, summary_text
 from harness.run import clients
 from harness.run.clients import Usage
@@ -40,7 +40,7 @@ def test_the_terminal_the_page_and_the_json_name_a_saturated_harness_only(
     monkeypatch.setattr(clients, "WINDOW_S", 0)
     run = FakeRun(tmp_path, rate=1000.0)
     result = run.execute()
-    summary = summarise(result, directory=None)
+    summary = summarize(result, directory=None)
     assert (summary.saturation is not None) == (cpu == 1)
     page = run_page.render_run(run_page.load(Recording(tmp_path, run.scenario, run.system, run.workload)))
     for text in ("\n".join(summary_text.lines(result)), markdown.of_run(summary).decode(), page):

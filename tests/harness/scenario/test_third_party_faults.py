@@ -13,12 +13,12 @@ pytestmark = pytest.mark.slow
 
 THEIRS = """\
 from faults.process import Kill
-from harness.api.planning import Column, FuzzSpec, InjectionSpec, aimed_at
+from harness.api.planning import Column, FuzzSpec, InjectionSpec, variants_for
 
 
 class OutOfMemory(Kill):
     in_fuzzing = FuzzSpec(injection=lambda draws, nodes: InjectionSpec(target=f"n{nodes}", for_s=0.7))
-    in_matrix = Column(variants=aimed_at("replica"))
+    in_matrix = Column(variants=variants_for("replica"))
 
 
 class AsKill(Kill):

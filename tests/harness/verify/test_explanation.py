@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.batch.suite import Purpose
-from harness.history.record.batch_result import Blame
-from harness.history.record.result import Fact
+from harness.history.record.batch_result import LossCause
+from harness.history.record.result import PreconditionResult
 from harness.report import batch_report, batch_text
 from harness.run.server_settings import describe_refusal
 from harness.scenario import overrides
@@ -181,7 +181,9 @@ def test_patroni_needs_check_timeline_only_without_its_synchronous_mode(tmp_path
 def test_a_change_that_removes_two_causes_is_printed_once_after_both(tmp_path):
     result, _ = verify(tmp_path, {"all-lose-power": LOST})
     changes = {"a": "x = 1", "b": "y = 1", "c": "x = 1"}
-    causes = [Blame(setting="", effect=key, log="", change=each, source="") for key, each in changes.items()]
+    causes = [
+        LossCause(setting="", effect=key, log="", change=each, source="") for key, each in changes.items()
+    ]
     lines = batch_text.reasons(replace(result.configuration.explanations[0], causes=tuple(causes)))
     assert [text for _, text in lines][:-1] == ["a", "c", "x = 1", "b", "y = 1"]
 
@@ -296,7 +298,10 @@ def test_the_probe_alone_does_not_pass_if_it_could_measure_nothing(tmp_path):
 
 
 def test_the_probe_says_when_the_primary_gave_up_and_runs_again_with_any_fix(tmp_path):
-    alone = {**LOST, "preconditions": (Fact(that="tried", met=True, text="", waited_s=11, gave_up_s=10),)}
+    alone = {
+        **LOST,
+        "preconditions": (PreconditionResult(that="tried", met=True, text="", waited_s=11, gave_up_s=10),),
+    }
     outcomes = {"probe": probed("kept", Mode.ASYNC), "replicas-down": alone}
     result, trials = verify(tmp_path, outcomes, fault_scenarios=tuple(outcomes))
     assert [run.fault for run in trials] == list(outcomes) and result.probes[0].gave_up_s == 10

@@ -37,8 +37,8 @@ def test_every_scenario_of_every_system_has_a_known_bad_configuration_that_the_n
     offered = {
         name for system in plugins.installed("acked.systems") for name in fault_scenarios.of_system(system)
     }
-    controls = [each for system in known_bad.SYSTEMS for each in BY_SYSTEM[system]]
-    assert {each.fault_scenario for each in controls} == offered - {fault_scenarios.NONE}
+    known_bad_configurations = [each for system in known_bad.SYSTEMS for each in BY_SYSTEM[system]]
+    assert {each.fault_scenario for each in known_bad_configurations} == offered - {fault_scenarios.NONE}
     assert {each.fault_scenario for each in STORE} == fault_scenarios.of_system("reference").keys() - {
         fault_scenarios.NONE
     }
@@ -67,7 +67,7 @@ def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int
     suite = ControlRuns(Plan(fault_scenarios=(fault_scenario,)), repeat=repeat)
     assert len({run.scenario.seed for run in suite.runs}) == repeat
     runs = (entry(suite.runs[0].test_case, verdict, lost=lost) for verdict, lost in ends)
-    return suite.conclude(batch(*(replace(run, provoked=True) for run in runs)))
+    return suite.conclude(batch(*(replace(run, expects_violation=True) for run in runs)))
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def verify(fault_scenario: str, verdict: Verdict, **control: Any) -> VerifyResul
     )
     runs = {run.test_case: run for run in (*(entry(run.name) for run in suite.runs), *special)}
     return suite.conclude(
-        batch(*(replace(runs[run.test_case], guards=run.known_bad_for) for run in suite.runs))
+        batch(*(replace(runs[run.test_case], known_bad_for=run.known_bad_for) for run in suite.runs))
     )
 
 

@@ -133,7 +133,7 @@ def test_single_faults_give_no_answer() -> None:
 def test_a_short_summary_keeps_the_sentence_of_every_mode() -> None:
     result = conclude({}, replace(PLAN, modes=tuple(Mode)))
     (answer,) = batch_text.answer(result, Path())
-    shortened = batch_text.one_screen(batch_text.sections(result, Path()))
+    shortened = batch_text.fit_to_screen(batch_text.sections(result, Path()))
     assert len(answer.lines) == len(Mode) and answer.title not in [each.title for each in shortened]
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from nodes.reference.client import Address, UnknownError
-from nodes.systems.own_code import KeptConnections
+from nodes.systems.own_code import ConnectionPool
 from tests.support.reference.fake_node import Answer, FakeNode, drop
 
 QUESTION = {"op": "status"}
@@ -18,7 +18,7 @@ def with_node(answer: Answer, use: Callable[[FakeNode, Ask], Awaitable[None]]) -
     """Let `use` ask a node, and return the node."""
 
     async def main() -> FakeNode:
-        node, kept = FakeNode(answer), KeptConnections()
+        node, kept = FakeNode(answer), ConnectionPool()
         address: Address = await node.start()
         try:
             async with asyncio.timeout(60):
@@ -102,14 +102,14 @@ def test_a_refused_connection_is_raised_to_the_caller() -> None:
         address = await node.start()
         await node.stop()
         with pytest.raises(ConnectionRefusedError):
-            await KeptConnections().ask(address, QUESTION, timeout_s=5)
+            await ConnectionPool().ask(address, QUESTION, timeout_s=5)
 
     asyncio.run(main())
 
 
 def test_closing_drops_the_kept_connections() -> None:
     async def main() -> None:
-        node, kept = FakeNode(ok), KeptConnections()
+        node, kept = FakeNode(ok), ConnectionPool()
         address = await node.start()
         await kept.ask(address, QUESTION, timeout_s=0.4)
         kept.close()

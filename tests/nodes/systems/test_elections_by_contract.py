@@ -49,9 +49,13 @@ def compare(
     )
     record = Record(epoch=101, seq=1, members={name: name for name in names}, need=majority(len(names)))
     for left in subsets(names):
-        for doubtful in subsets(left) if mode is Mode.SEMI_SYNC_MEMORY else [()]:
+        for after_power_cut in subsets(left) if mode is Mode.SEMI_SYNC_MEMORY else [()]:
             ballots = {
-                name: Ballot(identity=name, vouches=name not in doubtful, record=record) for name in left
+                name: Ballot(identity=name, vouches=name not in after_power_cut, record=record)
+                for name in left
             }
             elected = bool(ballots) and obstacle(settings, ballots) is None
-            assert contract.elects(left, doubtful=doubtful, last="n1") is elected, (left, doubtful)
+            assert contract.elects(left, after_power_cut=after_power_cut, last="n1") is elected, (
+                left,
+                after_power_cut,
+            )

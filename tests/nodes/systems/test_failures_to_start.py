@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.api import OperationFailed
-from nodes.backends.process_output import reason_among
+from nodes.backends.process_output import find_exit_reason
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.nats import NatsClient
@@ -39,7 +39,7 @@ patroni.exceptions.PatroniFatalException: 'Failed to bootstrap cluster'""",
 def test_the_log_line_that_explains_a_failed_start_is_found(log):
     lines = log.splitlines()
     (marked,) = (line for line in lines if line.startswith("*") and not line.startswith("**"))
-    assert reason_among([line[1:] if line is marked else line for line in lines]) == marked[1:]
+    assert find_exit_reason([line[1:] if line is marked else line for line in lines]) == marked[1:]
 
 
 def mariadb_client(machine, *, port):

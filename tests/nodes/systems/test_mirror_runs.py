@@ -80,7 +80,7 @@ def test_fuzzing_finds_a_planted_bug(tmp_path: Path, bug: str) -> None:
 @pytest.mark.parametrize("name", BUGS)
 def test_the_edit_of_each_planted_mirror_bug_applies_to_the_source(name: str) -> None:
     (edit,) = BUGS[name].edits
-    assert edit.after in Path(planting.code_of(name), "nodes", "mirror", edit.module).read_text()
+    assert edit.after in Path(planting.source_with_bug(name), "nodes", "mirror", edit.module).read_text()
 
 
 def test_sqlite_loses_its_last_commit_without_any_mirror(tmp_path: Path) -> None:

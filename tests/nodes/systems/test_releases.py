@@ -17,7 +17,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Completed
+from harness.api import CommandResult
 from harness.cli.command_line import main
 from harness.errors import DirectoryError, MissingError, SettingError
 from nodes.systems import releases
@@ -288,7 +288,7 @@ def test_the_newest_release_serves_a_machine_whose_mysqld_is_mariadb_or_confined
         put_release(root, f"mysql-{version}", "mysqld")
 
     async def run(argv, **_):
-        return Completed(
+        return CommandResult(
             returncode=int("apparmor" in str(argv) and not confined),
             stdout=f"/sbin/{own if argv[0] == 'realpath' else 'mysqld'}\n".encode(),
             stderr=b"",

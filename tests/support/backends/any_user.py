@@ -228,7 +228,7 @@ async def one_way(cluster: LocalCluster) -> None:
         assert await heard(cluster, "n1", bind=back, to=back, senders=("n2",)) == {"n2"}, (
             "the other way is open"
         )
-    await cluster.mend("key")
+    await cluster.restore_links("key")
     assert not await cluster.dropped()
     for version in (0, 1):
         to = addresses(cluster, "n2")[version]
@@ -271,15 +271,15 @@ async def keys(cluster: LocalCluster) -> None:
         await cluster.machines["n1"].run(["python3", "-c", SAY, to, "hello"])
     counted = await cluster.dropped()
     assert counted == {**dict.fromkeys(cut, 0), ("n1", "n2"): 2}
-    await cluster.mend("a")
+    await cluster.restore_links("a")
     cut = both_ways(("n1", "n2"), ("n2", "n3"))
     after = await cluster.dropped()
     assert set(after) == cut
     assert after["n1", "n2"] == 2, "links that stay cut keep their counts"
     assert await reached(cluster) == everything - cut
-    await cluster.mend("a")
-    await cluster.mend("never cut")
-    await cluster.mend("b")
+    await cluster.restore_links("a")
+    await cluster.restore_links("never cut")
+    await cluster.restore_links("b")
     assert await reached(cluster) == everything
     try:
         await cluster.cut("c", [("n1", "n9")])

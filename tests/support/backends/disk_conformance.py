@@ -42,7 +42,7 @@ async def wait_until_effective(machine: Machine, fault: DiskFault, *, before: in
 
 
 async def effect_counts(machine: Machine, fault: DiskFault) -> int:
-    return (await machine.disk_bites())[fault]
+    return (await machine.disk_fault_counts())[fault]
 
 
 async def a_slow_disk_takes_its_time_only_while_it_lasts(machine: Machine) -> None:
@@ -51,8 +51,8 @@ async def a_slow_disk_takes_its_time_only_while_it_lasts(machine: Machine) -> No
     assert (await machine.probe_disk()).took_ns >= 200 * MS
     await say(machine, write("a", block=0))
     assert await effect_counts(machine, DiskFault.SLOW) > before
-    assert await machine.mend_disk("k")
-    assert await machine.mend_disk("k")
+    assert await machine.heal_disk("k")
+    assert await machine.heal_disk("k")
     after = await effect_counts(machine, DiskFault.SLOW)
     await say(machine, write("b", block=0))
     assert await effect_counts(machine, DiskFault.SLOW) == after
@@ -76,7 +76,7 @@ async def a_full_disk_counts_what_could_not_be_written(machine: Machine) -> None
     assert await effect_counts(machine, DiskFault.FULL) == before, "probes do not count"
     assert "No space left" in await say(machine, write("a", block=0))
     assert await effect_counts(machine, DiskFault.FULL) > before
-    await machine.mend_disk("k")
+    await machine.heal_disk("k")
     assert not (await machine.probe_disk()).full
 
 
@@ -84,7 +84,7 @@ async def a_full_disk_has_room_after_a_power_cut(machine: Machine) -> None:
     await machine.break_disk("k", DiskFault.FULL, amount=0)
     await say(machine, "sync -f .")
     await machine.cut_power()
-    assert await machine.mend_disk("k")
+    assert await machine.heal_disk("k")
     await machine.restore_power()
     assert not (await machine.probe_disk()).full
 
@@ -100,7 +100,7 @@ async def one_flush_fails_and_the_file_system_lives_on(machine: Machine) -> None
     assert await durable(machine, blocks=1) == "a"
     await say(machine, write("c", block=0))
     assert await durable(machine, blocks=1) == "c"
-    await machine.mend_disk("k")
+    await machine.heal_disk("k")
     assert (await machine.probe_disk()).error == ""
 
 
@@ -110,7 +110,7 @@ async def what_a_lying_disk_kept_is_durable_after_the_heal(machine: Machine) -> 
     assert not (await machine.probe_disk()).durable
     await say(machine, f"{write('a', block=0)}; sync .")
     assert await effect_counts(machine, DiskFault.LYING_FLUSH) > before
-    await machine.mend_disk("k")
+    await machine.heal_disk("k")
     assert (await machine.probe_disk()).durable
     assert await durable(machine, blocks=1) == "a"
 
@@ -187,7 +187,7 @@ async def the_last_of_two_stalls_releases_the_flushes(machine: Machine) -> None:
 async def other_faults_end_a_stall_and_its_evidence(machine: Machine) -> None:
     async def fill() -> None:
         await machine.break_disk("full", DiskFault.FULL)
-        await machine.mend_disk("full")
+        await machine.heal_disk("full")
 
     for fault in (machine.kill, machine.pause, machine.probe_disk, fill, machine.wipe, machine.cut_power):
         writer = await Writer(machine).start()

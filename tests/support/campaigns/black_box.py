@@ -103,7 +103,7 @@ def simulate(generated: Scenario) -> RecordedRun:
         recording = Recording(directory)
         assert recording.state is not None, "the run has saved its state"
         return replace(
-            run_analysis.for_checkers(recording, recording.state, Limits()), statuses=recording.statuses
+            run_analysis.build_recorded_run(recording, recording.state, Limits()), statuses=recording.statuses
         )
 
 
@@ -170,7 +170,7 @@ def compare(generated: Scenario) -> list[Comparison]:
             false_positives.add("too few copies")
         if rows and named and not seed % 2:
             false_positives.update(true.reason for true, _ in pairs if true.status is LossStatus.FORBIDDEN)
-            checks = checking.judge_run(blind.run, (), ())
+            checks = checking.run_checkers(blind.run, (), ())
             false_positives.update(each.summary for each in checks if each.verdict is Verdict.FAILED)
         compared.append(
             Comparison(

@@ -14,12 +14,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness.analysis.run_analysis import analyse
+from harness.analysis.run_analysis import analyze
 from harness.batch import attempts, simulation
 from harness.fuzz.search import Search
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.generated import target
@@ -46,7 +46,7 @@ def failed_runs(bug: str, directory: Path, runs: int = RUNS) -> Runs:
         while runs and (planned := search.next()):
             (run := unfinished / planned.name).mkdir()
             (run / "scenario.yaml").write_text(scenario_file.dump(planned.scenario))
-            summary = summarise(
+            summary = summarize(
                 lifecycle.perform(recording := Recording(run, planned.scenario)), directory=None
             )
             entry = attempts.entry_of(planned, summary, run, 0.0)
@@ -56,7 +56,7 @@ def failed_runs(bug: str, directory: Path, runs: int = RUNS) -> Runs:
             else:
                 shutil.rmtree(run)
         unfinished.rename(directory / bug)
-    results = (analyse(Recording(run)) for run in sorted((directory / bug).iterdir()))
+    results = (analyze(Recording(run)) for run in sorted((directory / bug).iterdir()))
     causes = ([each for each in result.causes if each.verdict is Verdict.FAILED] for result in results)
     return list(filter(None, causes))
 

@@ -202,7 +202,9 @@ class SelfTesting:
         """Return the result, which fails if there is a false positive or too few bugs are found."""
         plan, runs = self._plan, by_test_case(batch.runs)
         hunts = [self._hunt(bug, runs[bug.name], batch) for bug in self._bugs]
-        controls = [self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches]
+        known_bad_configurations = [
+            self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches
+        ]
         wanted = sum(hunt.state is not TestCaseState.SKIPPED for hunt in hunts)
         needed = max(1, math.ceil(plan.share * wanted))
         found = sum(hunt.state is TestCaseState.PASSING for hunt in hunts)
@@ -211,12 +213,14 @@ class SelfTesting:
         )
         silence = (
             f"{plural(false_positives, 'false positive')} in "
-            f"{plural(sum(each.runs for each in controls), 'run')}"
+            f"{plural(sum(each.runs for each in known_bad_configurations), 'run')}"
         )
-        result = conclusion.conclude_batch(batch, [*hunts, *controls])
+        result = conclusion.conclude_batch(batch, [*hunts, *known_bad_configurations])
         result = replace(
             result,
-            verdict=conclusion.conclude_batch(batch, [*_deciding(hunts, needed), *controls]).verdict,
+            verdict=conclusion.conclude_batch(
+                batch, [*_deciding(hunts, needed), *known_bad_configurations]
+            ).verdict,
             headline="; ".join(
                 (
                     f"{found} of {plural(wanted, 'planted bug')} found",

@@ -11,4 +11,4 @@ class ProvokedRun(PlannedRun, frozen=True, kw_only=True):
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
         """Mark the journal entry as provoked."""
-        return replace(entry, provoked=True)
+        return replace(entry, expects_violation=True)

@@ -128,12 +128,12 @@ class TrackRecordRuns:
         for number in range(self._repeat):
             for known_issue in self._known_issues:
                 if known_issue.scenario and (seed := self._repetition(known_issue, number)[1]) is not None:
-                    provoked = known_issue.known.verdict is Verdict.FAILED
-                    yield (ProvokedRun if provoked else PlannedRun)(
+                    expects_violation = known_issue.known.verdict is Verdict.FAILED
+                    yield (ProvokedRun if expects_violation else PlannedRun)(
                         name=f"{known_issue.name}-s{seed}",
                         test_case=known_issue.name,
                         scenario=replace(known_issue.scenario, seed=seed),
-                        subject=None if provoked else "",
+                        subject=None if expects_violation else "",
                     )
 
     def _repetition(

@@ -20,7 +20,7 @@ from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.result import RunResult
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.run import signals
 from harness.run.interrupts import Interrupts
 from harness.scenario.scenario import Scenario
@@ -58,7 +58,7 @@ def planned(name: str, backend: str = "local", **fields: Any) -> PlannedRun:
 
 def entry(name: str, verdict: Verdict = Verdict.PASSED, **fields: Any) -> JournalEntry:
     """Return the entry of a run that never took place. `fields` are those of its result."""
-    summary = summarise(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), directory=None)
+    summary = summarize(RunResult(name=name, verdict=verdict, mode="async", seed=1, **fields), directory=None)
     return JournalEntry(test_case=name, started=NOW, seconds=6.12, summary=summary)
 
 
@@ -104,6 +104,6 @@ def states(result: BatchResult) -> dict[str, str]:
 if __name__ == "__main__":
     signals.take()
     interrupts = Interrupts()
-    signals.give(interrupts.notice)
+    signals.set_receiver(interrupts.notice)
     result = work(Path(sys.argv[1]), *sys.argv[2:], maker=Attempts(interrupts, command=command))
     print(json.dumps([result.interrupted, result.verdict, states(result)]))

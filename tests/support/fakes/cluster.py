@@ -84,7 +84,7 @@ class FakeCluster:
     async def cut(self, key: str, links: Collection[Link]) -> None:
         self.cuts.setdefault(key, set()).update(links)
 
-    async def mend(self, key: str) -> None:
+    async def restore_links(self, key: str) -> None:
         self.cuts.pop(key, None)
 
     def _all_cuts(self) -> set[Link]:

@@ -15,7 +15,7 @@ from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.simulation import unchecked_result
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy, Suite
 from harness.history.record.result import RootCause
-from harness.history.record.summary import CheckLine, summarise
+from harness.history.record.summary import CheckLine, summarize
 from harness.run.interrupts import Interrupts
 from harness.verdict import Verdict
 
@@ -37,7 +37,7 @@ def outcome(
     """Return a run of one second. It passes, unless it has the `keys` of violations or other `fields`."""
     verdict = Verdict.FAILED if keys else Verdict.PASSED
     summary = replace(
-        summarise(unchecked_result(planned.scenario), directory=None),
+        summarize(unchecked_result(planned.scenario), directory=None),
         system=planned.scenario.system,
         verdict=verdict,
         causes=tuple(

@@ -59,7 +59,7 @@ if BEHAVIOUR.startswith("starved"):
 
     from harness.history.record import starvation
 
-    starved = starvation.Starved(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
+    starved = starvation.StarvationPeriod(from_ns=5, until_ns=9, late_s=0.4, waiting=1.0)
     (DIRECTORY / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b"\n")
 match BEHAVIOUR:
     case "starved-once" | "starved-crash" if DIRECTORY.name.endswith("-again"):

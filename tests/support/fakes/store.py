@@ -14,7 +14,7 @@ from harness.api.events import Cause, Elected, NodeEvent
 from harness.api.fault import Fault, World
 from harness.api.generator import Context, Generator, Step, stateful
 from harness.api.injection import Effect, Evidence
-from harness.api.machine import Cluster, ClusterConfig, Completed, Machine, OnLine, Process
+from harness.api.machine import Cluster, ClusterConfig, CommandResult, Machine, OnLine, Process
 from harness.api.observer import Observer
 from harness.api.system import NodeStatus, Role, System, SystemConfig
 from harness.api.workload import Element, Workload
@@ -44,8 +44,8 @@ class FakeMachine:
         stdin: bytes = b"",
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
-    ) -> Completed:
-        return Completed(returncode=0, stdout=b"", stderr=b"")
+    ) -> CommandResult:
+        return CommandResult(returncode=0, stdout=b"", stderr=b"")
 
     async def exists(self, remote: str) -> bool:
         return remote != "/missing"

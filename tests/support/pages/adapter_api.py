@@ -16,7 +16,7 @@ USUAL = {
     "The base class": "System SystemConfig Timeout NodeStatus Role wait_for_roles",
     "The contract": "contract_for Contract CopyRules FailoverRules ReadRules Mode Failover Visibility",
     "Clients": "Client Reply OperationFailed DoesNotExist ClientProgram",
-    "Machines": "Machine Process Completed Cluster OwnFiles UserDirectories NamedProcesses",
+    "Machines": "Machine Process CommandResult Cluster OwnFiles UserDirectories NamedProcesses",
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
     "Helpers": "servers.asking servers.until servers.output_of servers.write_file servers.endpoint "
     "servers.cannot_connect together",
@@ -33,8 +33,8 @@ SPECIAL = {
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
-    "`fault_scenarios` and `controls`": "OwnFaultScenario InjectionSpec Control",
-    "`draw_setup` and `planted_bugs`": "Setup Wanted Draws derive Bug Edit Where",
+    "`fault_scenarios` and `known_bad_configurations`": "CustomFaultScenario InjectionSpec KnownBadConfiguration",
+    "`draw_setup` and `planted_bugs`": "Setup SetupConstraints Draws derive Bug Edit Where",
     "tasks, and values that runs share": "cancel_and_wait sharing",
 }
 """The names that only one optional feature needs."""

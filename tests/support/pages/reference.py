@@ -47,7 +47,7 @@ def current_pages() -> dict[Path, str]:
         "faults.md": {"faults": _plugins("faults")},
         "scenarios.md": {
             "fields": _table("field", _scenario_fields()),
-            "steps": _table("field", catalog.OF_EVERY_STEP),
+            "steps": _table("field", catalog.COMMON_STEP_FIELDS),
             "workloads": _plugins("workloads"),
         },
         "systems.md": _settings(),

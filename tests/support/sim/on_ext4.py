@@ -59,7 +59,7 @@ def mount(disk: Ext4Disk) -> None:
 
 def unmount(disk: Ext4Disk) -> None:
     shell(f"umount {disk.directory}")
-    asyncio.run(disk.released())
+    asyncio.run(disk.wait_until_released())
 
 
 def survive(disk: Ext4Disk, directory: Path, flag: int, operations: Sequence[Operation]) -> Contents:

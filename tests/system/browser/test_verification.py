@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 from harness.cli.catalog import RECORDS
 from harness.cli.command_line import main
 from harness.history.record.batch_result import TestCaseState
-from harness.history.record.summary import FirstTry
+from harness.history.record.summary import FirstAttempt
 from harness.report import batch_report, junit, markdown
 from harness.verdict import Verdict
 from harness.verify.verification import VerifyResult
@@ -88,7 +88,7 @@ def test_test_cases_are_filtered_by_verdict_and_text(directory, visit, audit):
 def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_pass_mark(
     result, visit, tmp_path
 ):
-    first = FirstTry(verdict=Verdict.ERROR, why=HOSTILE, directory=HOSTILE)
+    first = FirstAttempt(verdict=Verdict.ERROR, why=HOSTILE, directory=HOSTILE)
     test_case = replace(result.test_cases[-1], name=HOSTILE, headline=HOSTILE)
     run = replace(test_case.example, **dict.fromkeys(("name", "headline", "variant", "system"), HOSTILE))
     test_cases = (

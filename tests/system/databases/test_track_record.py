@@ -14,7 +14,7 @@ from harness.batch import attempts
 from harness.batch.records import Batch, BatchRecord
 from harness.batch.simulation import unchecked_result
 from harness.history.record.batch_result import TestCaseState
-from harness.history.record.summary import CheckLine, summarise
+from harness.history.record.summary import CheckLine, summarize
 from harness.scenario.builtin.known_issues import KnownIssue
 from harness.scenario.scenario import Scenario
 from tests.support.campaigns.track_record import (
@@ -44,7 +44,7 @@ def answer_requests(suite: TrackRecordRuns, results: Results, **fields: Any) -> 
     for verdict, lost in results:
         planned = suite.next(60, ())
         checks = (CheckLine(checker="durability", verdict=verdict, summary=""),)
-        summary = summarise(unchecked_result(planned.scenario), directory=None)
+        summary = summarize(unchecked_result(planned.scenario), directory=None)
         summary = replace(summary, verdict=verdict, lost=lost, checks=checks, version="1|<b>", **fields)
         runs.append(suite.take(planned, attempts.entry_of(planned, summary, Path("absent"), 10)))
     record = BatchRecord(harness="test", started=now, updated=now, budget_s=None, finished=True)

@@ -28,7 +28,7 @@ async def found(local: LocalCluster) -> None:
         assert not await cluster.reach("n1", "n2")
         assert not await cluster.reach(CLIENTS, "n2")
         assert await cluster.reach(CLIENTS, "n1")
-        await cluster.mend("k")
+        await cluster.restore_links("k")
         assert await cluster.reach("n1", "n2")
     finally:
         await cluster.down()

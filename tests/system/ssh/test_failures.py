@@ -422,7 +422,7 @@ async def slow(local: LocalCluster) -> None:
         for _ in range(3):
             await cluster.cut("some", [("n1", "n2")])
             assert not await cluster.reach("n1", "n2")
-            await cluster.mend("some")
+            await cluster.restore_links("some")
             await cluster.machines["n1"].kill()
     logs = "".join(
         path.read_text() for path in local.machines and (lab.cluster._data.parent / "logs").rglob("sshd*")
@@ -439,7 +439,7 @@ async def many(local: LocalCluster) -> None:
     async with up(lab, lab.hosts()) as cluster:
         await cluster.cut("half", [(name, "n1") for name in cluster.machines if name != "n1"])
         assert not await cluster.reach("n50", "n1")
-        await cluster.mend("half")
+        await cluster.restore_links("half")
         assert await cluster.reach("n50", "n1")
 
 

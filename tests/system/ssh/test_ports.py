@@ -119,7 +119,10 @@ async def without_root(local: LocalCluster) -> None:
     lab = await Lab.build(local)
     alarms = asyncio.Queue[str]()
     config = ClusterConfig(
-        names=("n1",), directory=lab.directory / "run", ports={"peer": 7001}, on_stranger=alarms.put_nowait
+        names=("n1",),
+        directory=lab.directory / "run",
+        ports={"peer": 7001},
+        on_port_conflict=alarms.put_nowait,
     )
     cluster, own = SshCluster(config, lab.hosts(user=USER)), Lines()
     try:

@@ -37,7 +37,7 @@ def bring_up() -> Callable[..., AbstractContextManager[VirtualMachines]]:
     def up(nodes: int, *, data_disk: bool = True) -> Iterator[VirtualMachines]:
         wanted = replace(backend.prepare(nodes, print, data_disk=data_disk), temporary=True)
         vms = VirtualMachines(wanted, settings.cluster_directory())
-        with lifecycle.reserved(), kernel.opened(Path("/proc/self/ns/net")) as host:
+        with lifecycle.lock_cluster(), kernel.opened(Path("/proc/self/ns/net")) as host:
             try:
                 asyncio.run(vms.up(print))
                 VagrantBackend().enter()

@@ -86,7 +86,7 @@ def test_a_disk_has_one_kind_of_fault_at_a_time(machine: VagrantMachine, runner:
     runner.run(machine.break_disk("k", DiskFault.FULL, amount=0))
     with pytest.raises(NodeError, match="at the same time"):  # a repair of the full disk would end the lie
         runner.run(machine.break_disk("other", DiskFault.LYING_FLUSH))
-    runner.run(machine.mend_disk("k"))
+    runner.run(machine.heal_disk("k"))
 
 
 def test_a_file_system_that_turned_read_only_is_repaired(
@@ -130,7 +130,7 @@ def test_a_power_cut_keeps_only_flushed_data(
     say(f"{write('a', block=0)}; sync .; {write('b', block=1, flush=False)}; echo x >unflushed")
     runner.run(machine.break_disk("k", DiskFault.LYING_FLUSH))
     say(write("l", block=0))
-    effect_counts = runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH]
+    effect_counts = runner.run(machine.disk_fault_counts())[DiskFault.LYING_FLUSH]
     assert effect_counts > 0
 
     async def outage() -> None:
@@ -139,7 +139,7 @@ def test_a_power_cut_keeps_only_flushed_data(
         assert not await machine.alive()
         assert not await cluster.reach(CLIENTS, "n1")
         assert not await cluster.reach("n1", "n2")
-        assert await machine.mend_disk("k"), "it went with the power"
+        assert await machine.heal_disk("k"), "it went with the power"
         await machine.restore_power()
         assert await machine.powered()
         assert await cluster.reach("n2", "n1", timeout_s=5.0)
@@ -148,7 +148,7 @@ def test_a_power_cut_keeps_only_flushed_data(
     assert say("stat --format=%s log") == "4096\n"
     assert durable(say, blocks=1) == "a"
     assert say("ls") == "log\n"
-    assert runner.run(machine.disk_bites())[DiskFault.LYING_FLUSH] >= effect_counts
+    assert runner.run(machine.disk_fault_counts())[DiskFault.LYING_FLUSH] >= effect_counts
     assert runner.run(machine.probe_disk()).durable
 
 
@@ -235,7 +235,7 @@ def test_a_partition_outlasts_a_power_cut(cluster: VagrantCluster, runner: async
         await machine.cut_power()
         await machine.restore_power()
         assert not await cluster.reach("n1", "n2", timeout_s=2.0)
-        await cluster.mend("k")
+        await cluster.restore_links("k")
         assert await cluster.reach("n1", "n2", timeout_s=5.0)
 
     runner.run(go())

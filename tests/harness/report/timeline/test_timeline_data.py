@@ -161,7 +161,7 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
     monkeypatch.setattr(operations, "MOST_SINGLES", 50)
     slowed = (replace(op, return_ns=op.return_ns + 5 * MS * (op.id == 3000)) for op in history_of(4000))
     history = History.of(slowed)
-    plotted = operations.Plotted.of(history, NO_ROWS)
+    plotted = operations.PlottedOperations.of(history, NO_ROWS)
     rows, texts = operations.select_detailed(
         history, plotted, named=np.array([500]), findings_ns=[10 * S], faults_ns=[20 * S]
     )
@@ -172,10 +172,10 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
 
 def test_counts_get_coarser_until_they_fit_and_lose_no_operation(monkeypatch):
     monkeypatch.setattr(operations, "MOST_COUNTS", 200)
-    _, slice_ns, packed = operations.count_operations(
-        operations.Plotted.of(history_of(4000), NO_ROWS), np.arange(10)
+    _, slice_ns, format_ids = operations.count_operations(
+        operations.PlottedOperations.of(history_of(4000), NO_ROWS), np.arange(10)
     )
-    planes = np.frombuffer(zlib.decompress(packed), np.uint8).reshape(4, 4, -1)
+    planes = np.frombuffer(zlib.decompress(format_ids), np.uint8).reshape(4, 4, -1)
     assert (slice_ns, (256 ** np.arange(4) @ planes[3]).sum()) == (S, 3990)
 
 

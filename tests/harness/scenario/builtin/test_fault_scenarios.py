@@ -240,7 +240,7 @@ def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_checked_aga
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
     assert result.headline.startswith("a precondition was missed: no successor of n1 acknowledged a write")
-    assert run_analysis.analyse(Recording(tmp_path)).preconditions == result.preconditions
+    assert run_analysis.analyze(Recording(tmp_path)).preconditions == result.preconditions
 
 
 def test_a_full_disk_on_which_the_store_needs_no_room_does_not_apply(tmp_path: Path) -> None:

@@ -11,11 +11,11 @@ from harness.analysis import step_preconditions
 from harness.api import Injection, Mode, Role, StatusSample
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
-from harness.history.record.summary import summarise
+from harness.history.record.summary import summarize
 from harness.report import summary_text
 from harness.run import lifecycle
 from harness.scenario.builtin import matrix
-from harness.scenario.builtin.maintenance import PLANNED_WORK
+from harness.scenario.builtin.maintenance import MAINTENANCE
 from harness.scenario.builtin.matrix import MatrixColumn
 from harness.scenario.scenario import Precondition, PreconditionKind, Scenario
 from harness.verdict import Verdict
@@ -37,7 +37,7 @@ def simulate(directory: Path, scenario: Scenario, verdict: Verdict = Verdict.PAS
 
 CLUSTERS = [
     (fault_scenario, *cluster)
-    for fault_scenario in PLANNED_WORK
+    for fault_scenario in MAINTENANCE
     for cluster in (
         ("async", 2, "manual"),
         ("semi_sync", 3, "manual"),
@@ -64,7 +64,7 @@ def test_the_lagging_replica_takes_over_and_that_is_no_failover(tmp_path: Path) 
     lag, switchover = result.injections
     assert lag.targets == switchover.targets == ("n2",)
     assert (result.lost, result.failovers) == (0, 0)
-    assert summarise(result, directory=None).only_planned_work
+    assert summarize(result, directory=None).only_maintenance
 
 
 def test_a_system_without_a_way_is_offered_no_switchover() -> None:
@@ -85,13 +85,13 @@ def test_the_stale_node_is_alone_beyond_its_time_outs(tmp_path: Path) -> None:
     old, rest, _ = result.injections
     assert (old.targets, rest.targets) == (("n1",), ("n2", "n3"))
     assert rest.injected_ns < old.healing_ns < rest.healing_ns - 3.1e9
-    assert not summarise(result, directory=None).only_planned_work
+    assert not summarize(result, directory=None).only_maintenance
 
 
 def test_the_report_says_that_the_operator_waited_for_the_old_primary(tmp_path: Path) -> None:
     result = simulate(tmp_path, make_test_case("replica-rebuilt", "semi_sync", failover="manual"))
     assert (
-        summary_text.left_out(summarise(result, directory=None)) == "the operator waited for the old primary"
+        summary_text.left_out(summarize(result, directory=None)) == "the operator waited for the old primary"
     )
 
 
@@ -136,4 +136,4 @@ def test_a_restart_counts_by_what_the_node_answers(
         [down], [], [before, replace(before, at_ns=10**10, **{"offset": None, **answer})]
     )
     precondition = Precondition(claim, of="old", after="old", seconds=5)
-    assert step_preconditions.establish(precondition, down, observed, until_s * 10**9, during=True).met is met
+    assert step_preconditions.evaluate(precondition, down, observed, until_s * 10**9, during=True).met is met

@@ -49,7 +49,7 @@ def test_mutated_scenarios_are_valid_and_differ_in_their_faults():
     changed = 0
     for seed in SEEDS:
         parent = generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget())
-        child = generated_scenarios.mutated(parent, seed + 1000, generated_scenarios.FuzzTarget())
+        child = generated_scenarios.mutate(parent, seed + 1000, generated_scenarios.FuzzTarget())
         assert scenario_file.parse(scenario_file.dump(child), f"seed {seed}") == child
         assert (child.mode, child.settings, child.nodes) == (parent.mode, parent.settings, parent.nodes)
         changed += child.faults != parent.faults

@@ -51,9 +51,9 @@ def test_a_slow_disk_delays_only_the_writes_outside_the_journal() -> None:
 
 
 def test_the_kept_sectors_of_a_lying_disk_are_read_from_its_status() -> None:
-    assert mapper.kept_sectors("0 2097152 snapshot 1368/65536 16\n") == (1368, 16)
+    assert mapper.snapshot_usage("0 2097152 snapshot 1368/65536 16\n") == (1368, 16)
     with pytest.raises(RuntimeError, match="has failed"):
-        mapper.kept_sectors("0 2097152 snapshot Invalid\n")
+        mapper.snapshot_usage("0 2097152 snapshot Invalid\n")
 
 
 def test_counts_of_the_kernels_tracing_are_read_by_process() -> None:

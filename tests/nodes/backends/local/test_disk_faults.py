@@ -50,7 +50,7 @@ async def lies(cluster: LocalCluster) -> None:
         await machine.break_disk("k", DiskFault.LYING_FLUSH)
         await say(machine, f"{write(letter, block=0)}; touch {letter}; sync .")
         if healed:
-            await machine.mend_disk("k")
+            await machine.heal_disk("k")
         await machine.cut_power()
         await machine.restore_power()
         assert await durable(machine, blocks=1) == "b"

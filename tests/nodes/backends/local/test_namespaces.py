@@ -72,7 +72,7 @@ async def main():
     for machine, (fault, amount) in zip(cluster.machines.values(), FAULTS.items()):
         await machine.break_disk("k", DiskFault(fault), amount=amount)
         await machine.start("writer", ["sh", "-c", WRITE, "{MARK}"])
-        while not (await machine.disk_bites())[fault]:
+        while not (await machine.disk_fault_counts())[fault]:
             pass
     probe = asyncio.create_task(cluster.machines["n3"].probe_disk())
     while not any(") D " in thread.read_text() for thread in Path("/proc/self/task").glob("*/stat")):

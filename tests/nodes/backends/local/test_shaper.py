@@ -84,7 +84,7 @@ async def overlapping(cluster: LocalCluster) -> None:
     await cluster.cut("cut", [LINK, (CLIENTS, "n1")])
     assert not any(await asyncio.gather(cluster.reach("n2", "n1"), cluster.reach(CLIENTS, "n1")))
     await cluster.unshape("one")
-    await cluster.mend("cut")
+    await cluster.restore_links("cut")
     await cluster.machines["n1"].wipe()  # a reboot gives the machine a new cable
     for source in ("n2", CLIENTS):
         assert await took_s(cluster, source, "n1") >= 0.06

@@ -43,7 +43,7 @@ async def cancelled(cluster: LocalCluster) -> None:
         await asyncio.sleep(delay_ms / 1000)
         cut.cancel()
         await asyncio.wait([cut])
-        await cluster.mend("key")
+        await cluster.restore_links("key")
         assert not await cluster.dropped(), f"a cut that was cancelled after {delay_ms} ms cannot be healed"
 
 

@@ -47,15 +47,15 @@ def test_a_lying_flush_ends_with_its_last_key_and_then_flushes_the_data(world: W
         await machine.break_disk("a", DiskFault.LYING_FLUSH)
         await machine.break_disk("b", DiskFault.LYING_FLUSH)
         assert not (await machine.probe_disk()).durable
-        assert (await machine.disk_bites())[DiskFault.LYING_FLUSH] == 0, "a probe does not count"
+        assert (await machine.disk_fault_counts())[DiskFault.LYING_FLUSH] == 0, "a probe does not count"
         write_and_flush(little, b"new")
-        assert (await machine.disk_bites())[DiskFault.LYING_FLUSH] == 1
-        assert not await machine.mend_disk("a")
+        assert (await machine.disk_fault_counts())[DiskFault.LYING_FLUSH] == 1
+        assert not await machine.heal_disk("a")
         assert machine.disk.durable_bytes(FILE) == b"old"
-        assert await machine.mend_disk("b")
+        assert await machine.heal_disk("b")
         assert machine.disk.durable_bytes(FILE) == b"new"
         assert (await machine.probe_disk()).durable
-        assert await machine.mend_disk("b"), "twice is no harm"
+        assert await machine.heal_disk("b"), "twice is no harm"
 
     world.run(scenario)
 
@@ -68,9 +68,9 @@ def test_a_flush_error_affects_the_system_and_no_probe(world: World) -> None:
         assert (await machine.probe_disk()).error == ""
         with pytest.raises(OSError, match="Input/output error"):
             write_and_flush(little, b"new")
-        assert (await machine.disk_bites())[DiskFault.FLUSH_ERROR] == 1
+        assert (await machine.disk_fault_counts())[DiskFault.FLUSH_ERROR] == 1
         write_and_flush(little, b"new")
-        assert await machine.mend_disk("a")
+        assert await machine.heal_disk("a")
 
     world.run(scenario)
 
@@ -80,10 +80,10 @@ def test_a_healed_fault_that_never_took_effect_has_no_effect(world: World) -> No
         machine = little["n1"]
         create_file(little)
         await machine.break_disk("a", DiskFault.FLUSH_ERROR)
-        assert await machine.mend_disk("a")
+        assert await machine.heal_disk("a")
         write_and_flush(little, b"new")
         assert machine.disk.durable_bytes(FILE)[:3] == b"new"
-        assert set((await machine.disk_bites()).values()) == {0}
+        assert set((await machine.disk_fault_counts()).values()) == {0}
 
     world.run(scenario)
 
@@ -98,10 +98,10 @@ def test_a_full_disk_has_what_is_free_and_no_more(world: World) -> None:
         write_and_flush(little, b"x" * 100, at=1000)
         with pytest.raises(OSError, match="No space"):
             write_and_flush(little, b"x", at=1100)
-        assert (await machine.disk_bites())[DiskFault.FULL] == 1
-        assert not await machine.mend_disk("a")
+        assert (await machine.disk_fault_counts())[DiskFault.FULL] == 1
+        assert not await machine.heal_disk("a")
         write_and_flush(little, b"x", at=1100)
-        assert await machine.mend_disk("b")
+        assert await machine.heal_disk("b")
 
     world.run(scenario)
 
@@ -113,9 +113,9 @@ def test_slow_flushes_add_up(world: World) -> None:
         for key in "ab":
             await machine.break_disk(key, DiskFault.SLOW, amount=1000)
         assert (await machine.probe_disk()).took_ns == sound + 2000
-        assert not await machine.mend_disk("a")
+        assert not await machine.heal_disk("a")
         assert (await machine.probe_disk()).took_ns == sound + 1000
-        assert (await machine.disk_bites())[DiskFault.SLOW] == 0
+        assert (await machine.disk_fault_counts())[DiskFault.SLOW] == 0
 
     world.run(scenario)
 

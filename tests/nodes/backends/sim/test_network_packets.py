@@ -135,5 +135,5 @@ def test_only_links_that_are_cut_report_dropped_packets() -> None:
     asyncio.run(links.cut("a", [("n1", "n2")]))
     links.between("n1", "n2").drop()
     assert asyncio.run(links.dropped()) == {("n1", "n2"): 1}
-    asyncio.run(links.mend("a"))
+    asyncio.run(links.restore_links("a"))
     assert asyncio.run(links.dropped()) == {}

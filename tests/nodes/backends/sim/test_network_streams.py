@@ -59,7 +59,7 @@ def test_lost_data_arrives_after_the_retransmission_timeout(world: World) -> Non
         await little.cluster.cut("c", THERE)
         pair.near.transport.write(b"a")
         await asyncio.sleep(0.05)
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         pair.near.transport.write(b"b")
         await within(1, lambda: pair.far.heard)
         ((at, data), (again, other)) = pair.far.pieces
@@ -76,7 +76,7 @@ def test_the_longer_a_partition_the_longer_the_pauses_between_tries(world: World
         pair.near.transport.write(b"a")
         await asyncio.sleep(10)
         (dropped,) = (await little.cluster.dropped()).values()
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         healed = little.loop.time()
         await within(10, lambda: pair.far.heard)
         return dropped, little.loop.time() - healed
@@ -93,7 +93,7 @@ def test_after_a_partition_everything_comes_soon_once_the_first_has_got_through(
         for _ in range(100):
             pair.near.transport.write(b"x")
             await asyncio.sleep(0.01)
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         await within(4, lambda: len(pair.far.heard) == 100)
         first, last = pair.far.pieces[0][0], pair.far.pieces[-1][0]
         assert last - first < 0.005
@@ -121,7 +121,7 @@ def test_probes_of_a_partition_are_not_counted(world: World) -> None:
         await little.cluster.shape("w", BOTH, PacketFaults(delay_ns=MS))
         assert not await little.cluster.reach(CLIENTS, "n1")
         assert set((await little.cluster.dropped()).values()) == {0}
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         assert await little.cluster.reach(CLIENTS, "n1")
         assert {found.delayed for found in (await little.cluster.shaped()).values()} == {0}
 
@@ -145,7 +145,7 @@ def test_a_partition_during_a_connect_delays_it(world: World) -> None:
         await asyncio.sleep(0)
         await little.cluster.cut("c", [("n1", CLIENTS)])
         await asyncio.sleep(0.5)
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         await connecting
         assert little.loop.time() - begin == pytest.approx(1.0, abs=0.01), "the retry got through"
 
@@ -201,7 +201,7 @@ def test_unconfirmed_data_is_lost_with_the_power_of_the_sender(world: World, aft
         await little["n1"].cut_power()
         await asyncio.sleep(0.1)
         await little["n1"].restore_power()
-        await little.cluster.mend("c")
+        await little.cluster.restore_links("c")
         await asyncio.sleep(10)
         assert pair.near.heard == b""
 

@@ -208,7 +208,7 @@ def test_a_power_cut_does_not_lower_the_count_of_dropped_packets(agents: dict[st
         for change in (network.host_down, network.host_up):
             await change("n2")
             counts.append((await network.dropped())[link])
-        await network.mend("one")
+        await network.restore_links("one")
         await network.cut("other", [link])
         return [*counts, (await network.dropped())[link]]
 

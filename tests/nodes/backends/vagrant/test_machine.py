@@ -30,7 +30,7 @@ class Channel:
         self.host.create.return_value = {"missing": {}, "directory": "/d", "software": "/s"}
         self.host.machine = create_autospec(MachineService, instance=True)
         self.host.injectors = create_autospec(Injectors, instance=True)
-        self.host.injectors.disk_bites.return_value = {}
+        self.host.injectors.disk_fault_counts.return_value = {}
 
     async def open(self) -> None:
         assert not self.opened, "it is open"
@@ -70,16 +70,16 @@ def test_a_machine_that_could_not_boot_is_booted_again_over_one_connection(machi
 def test_counts_and_a_pending_wipe_survive_an_outage(machine: VagrantMachine, wiped: bool) -> None:
     async def outage() -> None:
         await machine.create(SPEC)
-        machine.host.injectors.disk_bites.return_value = {"slow": 3}
+        machine.host.injectors.disk_fault_counts.return_value = {"slow": 3}
         await machine.cut_power()
-        machine.host.injectors.disk_bites.return_value = {"slow": 1}
-        assert (await machine.disk_bites())[DiskFault.SLOW] == 3
+        machine.host.injectors.disk_fault_counts.return_value = {"slow": 1}
+        assert (await machine.disk_fault_counts())[DiskFault.SLOW] == 3
         assert not await machine.alive() and not await machine.find_processes("store")
         if wiped:
             await machine.wipe()
         await machine.restore_power()
         machine.host.create.assert_awaited_with(SPEC, blank=wiped)
-        assert (await machine.disk_bites())[DiskFault.SLOW] == 4
+        assert (await machine.disk_fault_counts())[DiskFault.SLOW] == 4
 
     asyncio.run(outage())
 

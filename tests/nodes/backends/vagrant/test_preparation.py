@@ -145,7 +145,7 @@ def test_a_failed_removal_is_reported_and_raises_no_error(
 
 
 def test_one_command_at_a_time_has_the_machines(monkeypatch: pytest.MonkeyPatch) -> None:
-    with lifecycle.reserved(), monkeypatch.context() as stranger:
+    with lifecycle.lock_cluster(), monkeypatch.context() as stranger:
         stranger.delenv("ACKED_VAGRANT_RESERVED")
         with pytest.raises(UsageError, match="another command uses"), VagrantBackend().provision(3, print):
             pass

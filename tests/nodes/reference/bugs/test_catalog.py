@@ -12,7 +12,7 @@ from harness.scenario import scenario_file
 from harness.scenario.generated.scenarios import scenario
 from harness.scenario.generated.target import planted
 from nodes.reference.bugs import _FILES, BUGS
-from nodes.systems.planting import changed
+from nodes.systems.planting import apply_edit
 from tests.support.campaigns.planted_bugs import LOST_NAME, SPECIAL_FAULTS
 from tests.support.effort import size
 
@@ -37,7 +37,7 @@ def test_every_bug_has_a_name_a_one_line_summary_and_edits(bug: Bug) -> None:
 def test_every_edit_fits_the_store_and_leaves_valid_python(bug: Bug) -> None:
     modules = {edit.module: (STORE / edit.module).read_text() for edit in bug.edits}
     for edit in bug.edits:
-        modules[edit.module] = changed(modules[edit.module], edit)
+        modules[edit.module] = apply_edit(modules[edit.module], edit)
     for module, text in modules.items():
         assert text != (STORE / module).read_text()
         ast.parse(text, module)

@@ -14,7 +14,7 @@ from harness.errors import SettingError
 from nodes.reference.bugs import BUGS
 from nodes.source_code import OWN_CODE, load
 from nodes.systems import planting
-from nodes.systems.planting import EditError, changed, source_tree
+from nodes.systems.planting import EditError, apply_edit, source_tree
 from nodes.systems.reference import ReferenceSystem
 
 STORE = Path(OWN_CODE) / "nodes" / "reference"
@@ -43,8 +43,8 @@ def test_a_variant_differs_from_the_store_only_by_its_edits() -> None:
 @pytest.mark.parametrize(
     "made",
     [
-        "planting.code_of(name)",
-        "pool.submit(planting.code_of, name).result()",
+        "planting.source_with_bug(name)",
+        "pool.submit(planting.source_with_bug, name).result()",
     ],
 )
 def test_the_directory_of_a_variant_ends_with_its_process(made: str) -> None:
@@ -73,12 +73,12 @@ def test_an_edit_that_does_not_fit_is_refused(edit: Edit, message: str) -> None:
 
 
 def test_edits_of_one_module_add_up() -> None:
-    text = changed(changed("one two", Edit("x", "one", "1")), Edit("x", "two", "2"))
+    text = apply_edit(apply_edit("one two", Edit("x", "one", "1")), Edit("x", "two", "2"))
     assert text == "1 2"
 
 
 def test_a_variant_is_loaded_beside_the_store() -> None:
-    code = planting.code_of(ANY.name)
+    code = planting.source_with_bug(ANY.name)
     theirs, ours = load(code, "rules"), load(OWN_CODE, "rules")
     assert ours.__name__ == "nodes.reference.rules"
     assert theirs is not ours

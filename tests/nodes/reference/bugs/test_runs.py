@@ -103,7 +103,7 @@ def test_every_page_of_a_run_names_the_planted_bug(tmp_path: Path) -> None:
     result = run(tmp_path, BUGS["half-is-a-quorum"])
     name = "reference with the planted bug half-is-a-quorum"
     assert name in "".join(summary_text.lines(result))
-    assert summary.summarise(result, directory=None).system == name
+    assert summary.summarize(result, directory=None).system == name
     assert name in run_page.write_run(Recording(tmp_path)).read_text()
 
 
@@ -111,7 +111,7 @@ def test_a_run_does_not_depend_on_where_its_variant_lies(tmp_path: Path) -> None
     digests = []
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
-        planting.code_of.cache_clear()
+        planting.source_with_bug.cache_clear()
         run(tmp_path / name, BUGS["promote-the-shortest-log"])
         digests.append(digest(tmp_path / name))
     assert digests[0] == digests[1]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
 from harness.masking import Mask
 from harness.run.server_settings import describe_refusal
-from nodes.systems.mysql.configuration import MYSQL, for_version, unlisted_options
+from nodes.systems.mysql.configuration import MYSQL, applies_to_version, unlisted_options
 from nodes.systems.mysql.system import MariaDBSystem, MySQLSystem
 
 SEMI_SYNC = "rpl_semi_sync_source_enabled = 1\nrpl_semi_sync_replica_enabled = 1\n"
@@ -49,7 +49,11 @@ def test_groups_includes_and_spellings_are_read_as_the_server_reads_them():
 
 def test_a_group_of_a_version_counts_only_for_that_version():
     (line,) = read("[mysqld-8.4]\nsync_binlog = 0\n").taken
-    assert [for_version(line.origin, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [True, False, False]
+    assert [applies_to_version(line.origin, each) for each in ("8.4.2", "8.40.1", "8.0.33")] == [
+        True,
+        False,
+        False,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import asyncio
 from unittest.mock import AsyncMock, MagicMock, Mock
 
 from nodes.systems.mysql.system import MySQLServer
-from nodes.systems.sql.account import EmptyDirectories
+from nodes.systems.sql.account import DataDirectoryCache
 
 
 def test_each_release_makes_its_own_empty_database_once():
@@ -15,7 +15,7 @@ def test_each_release_makes_its_own_empty_database_once():
             makers.append(program)
         return f"mysqld  Ver {program}"
 
-    server = MySQLServer(Mock(), settings, "", EmptyDirectories())
+    server = MySQLServer(Mock(), settings, "", DataDirectoryCache())
     server.account = AsyncMock(run=run)
     for release in ("old", "old", "new", "new"):
         settings.build.current.return_value = release

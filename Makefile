@@ -26,8 +26,8 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-system test-long test-newest test-vm docs databases grouping blind measured \
-	test-planted-bugs test-controls planted-bugs controls track-record reference schemas constraints vm clean
+.PHONY: install verify test test-system test-long test-newest test-vm docs databases grouping black-box probe-table \
+	test-planted-bugs test-known-bad planted-bugs known-bad track-record reference schemas constraints vm clean
 
 install:
 	@.ci/host run
@@ -76,14 +76,14 @@ test-planted-bugs: install
 	$(RUN) tests.support.campaigns.planted_bugs $(ARGS)
 
 # Checks that each fault scenario fails with its known-bad configurations: ARGS="--system redis --repeat 3".
-test-controls: install-databases
+test-known-bad: install-databases
 	$(RUN) tests.support.campaigns.known_bad $(ARGS)
 
 docs: install-docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
 	@echo "The documentation: build/docs/index.html"
 
-# Installs the real databases and runs each case of the track record once (as root). A second call resumes.
+# Installs the real databases and runs each known issue of the track record once (as root). A second call resumes.
 databases: install-databases
 	@.ci/host databases
 	$(RUN) tests.support.campaigns.track_record --install --third-party --resume runs/databases $(ARGS)
@@ -100,18 +100,18 @@ grouping: install-test
 planted-bugs: install
 	set -o pipefail; $(RUN) tests.support.campaigns.planted_bugs --json $(ARGS) | $(RUN) tests.support.pages.planted_bugs docs/explanation/planted-bugs.md
 
-# Measures the controls of the failures, and writes their table into docs/explanation/planted-bugs.md (as root).
+# Measures the known-bad configurations, and writes their table into docs/explanation/planted-bugs.md (as root).
 # A second call resumes. ARGS="quiet reference" measures only that host and that system.
-controls: install-databases
+known-bad: install-databases
 	@.ci/host test-system
-	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/controls $(ARGS)
+	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/known-bad $(ARGS)
 
-# Judges simulated runs with and without the nodes' reports, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
-blind: install-test
+# Checks simulated runs with and without node events, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
+black-box: install-test
 	@$(RUN) tests.support.campaigns.black_box $(or $(ARGS),5000)
 
 # Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="DIRECTORY NAME...".
-measured: install-databases
+probe-table: install-databases
 	@$(RUN) tests.support.pages.probe $(or $(ARGS),results/measured)
 
 # Writes the generated parts of docs/reference again, after a change of commands, faults, workloads or settings.

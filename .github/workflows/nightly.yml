@@ -1,5 +1,5 @@
 # Every night: Acked's own two plans with their history pages, every shape and target of the matrix, the search,
-# the self-test, the controls, the long tests, the tests on virtual machines, and the real databases.
+# the self-test, the known-bad configurations, the long tests, the tests on virtual machines, and the real databases.
 name: nightly
 
 on:
@@ -168,7 +168,7 @@ jobs:
       - run: sudo make install
       - name: Search for an hour, with other seeds each night
         run: .venv/bin/acked fuzz --budget 1h --seed "${GITHUB_RUN_NUMBER}000000"
-      - name: Find every planted bug, and accuse no correct store
+      - name: Find every planted bug, and get no false positive on the correct store
         if: ${{ !cancelled() }}
         run: .venv/bin/python -m tests.support.campaigns.planted_bugs
       - uses: actions/upload-artifact@v7
@@ -180,7 +180,7 @@ jobs:
             !runs/latest
           if-no-files-found: error
 
-  controls:
+  known-bad:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
@@ -196,12 +196,12 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/host test-system && make install-databases
-      - name: Catch each control three times
+      - name: Catch each known-bad configuration three times
         run: .venv/bin/python -m tests.support.campaigns.known_bad --backend local --system ${{ matrix.system }} --repeat 3
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: controls-${{ matrix.system }}
+          name: known-bad-${{ matrix.system }}
           path: | # the link would upload the last run twice
             runs/
             !runs/latest

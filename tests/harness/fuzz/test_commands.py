@@ -33,7 +33,7 @@ Acked = Callable[..., tuple[int, str, str]]
 def acked(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Acked:
     """Run a command line in an empty directory; returns exit code, standard output and standard error."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(signals, "give", lambda receiver: None)
+    monkeypatch.setattr(signals, "set_receiver", lambda receiver: None)
 
     def run(*args: str, command: click.Command = command_line.cli) -> tuple[int, str, str]:
         code = command_line.main(args, command)

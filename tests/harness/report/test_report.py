@@ -267,7 +267,9 @@ def test_an_unmet_expectation_alone_is_not_shown_as_a_broken_guarantee() -> None
 
 def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None:
     result = verification()
-    headline = "; ".join((overview.describe_passes(result.test_cases), *overview.troubles(result.test_cases)))
+    headline = "; ".join(
+        (overview.describe_passes(result.test_cases), *overview.describe_problems(result.test_cases))
+    )
     text = Tags(batch_report.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
     for expected in (
         "12 of 3,248 acknowledged",

@@ -581,7 +581,7 @@ def test_two_interrupts_abort_the_checkers(tmp_path: Path, monkeypatch: pytest.M
         interrupt()
         raise AssertionError("the second interrupt breaks this off")
 
-    monkeypatch.setattr(lifecycle, "analyse", slow)
+    monkeypatch.setattr(lifecycle, "analyze", slow)
     fake = FakeRun(tmp_path)
     result = fake.execute()
     assert (result.verdict, result.interrupted, result.error) == (Verdict.INCONCLUSIVE, True, None)

@@ -26,7 +26,7 @@ UNKNOWN = "loses no acknowledged write in 1 scenario; Acked could not check prim
 @pytest.fixture(autouse=True)
 def without_controls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `async` pass without a loss."""
-    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.controls", ())
+    monkeypatch.setattr("nodes.systems.reference.ReferenceSystem.known_bad_configurations", ())
 
 
 def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:

@@ -97,7 +97,7 @@ def simulate(generated: Scenario) -> RecordedRun:
     with (
         Scratch(in_memory()) as directory,
         mock.patch.object(RunContext, "observed", True),
-        mock.patch.object(lifecycle, "analyse", unchecked_result),
+        mock.patch.object(lifecycle, "analyze", unchecked_result),
     ):
         lifecycle.perform(Recording(directory, generated))
         recording = Recording(directory)

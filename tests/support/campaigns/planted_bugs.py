@@ -202,7 +202,7 @@ class SelfTesting:
         """Return the result, which fails if there is a false positive or too few bugs are found."""
         plan, runs = self._plan, by_test_case(batch.runs)
         hunts = [self._hunt(bug, runs[bug.name], batch) for bug in self._bugs]
-        known_bad_configurations = [
+        correct_store = [
             self._control(name, runs[name]) for name in (CANARY, CORRECT) if name in self._searches
         ]
         wanted = sum(hunt.state is not TestCaseState.SKIPPED for hunt in hunts)
@@ -213,14 +213,12 @@ class SelfTesting:
         )
         silence = (
             f"{plural(false_positives, 'false positive')} in "
-            f"{plural(sum(each.runs for each in known_bad_configurations), 'run')}"
+            f"{plural(sum(each.runs for each in correct_store), 'run')}"
         )
-        result = conclusion.conclude_batch(batch, [*hunts, *known_bad_configurations])
+        result = conclusion.conclude_batch(batch, [*hunts, *correct_store])
         result = replace(
             result,
-            verdict=conclusion.conclude_batch(
-                batch, [*_deciding(hunts, needed), *known_bad_configurations]
-            ).verdict,
+            verdict=conclusion.conclude_batch(batch, [*_deciding(hunts, needed), *correct_store]).verdict,
             headline="; ".join(
                 (
                     f"{found} of {plural(wanted, 'planted bug')} found",

@@ -1,4 +1,4 @@
-"""Runs the known-bad configurations on real processes, and writes a table of the results, for `make controls`.
+"""Runs the known-bad configurations on real processes, and writes a table of the results, for `make known-bad`.
 
 python -m tests.support.pages.known_bad PAGE DIRECTORY [quiet] [busy] [SYSTEM...]
 
@@ -52,7 +52,7 @@ def write(page: Path, directory: Path) -> None:
     """Write a row for each known-bad configuration into the page, from the finished batches in the directory."""
     rows = sorted(_rows(directory), key=lambda row: row[0])
     lines = ("| failure | control | quiet | busy |", "| --- " * 4 + "|", *(line for _, line in rows), "")
-    page.write_text(replace_part(page.read_text("utf-8"), "make controls", "\n".join(lines)), "utf-8")
+    page.write_text(replace_part(page.read_text("utf-8"), "make known-bad", "\n".join(lines)), "utf-8")
 
 
 def _rows(directory: Path) -> Iterator[tuple[int, str]]:

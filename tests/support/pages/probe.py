@@ -121,7 +121,7 @@ def main(directory: str, *names: str) -> int:
     rows = [make_test_cases(row, Path(directory), run=row.name.startswith(names or "")) for row in ROWS]
     table = "\n".join(f"| {' | '.join(row)} |" for row in (HEAD, ("---",) * len(HEAD), *rows))
     PAGE.write_text(
-        re.sub(r"(?s)(<!-- make measured -->).*?(<!-- end -->)", rf"\1\n\n{table}\n\n\2", PAGE.read_text())
+        re.sub(r"(?s)(<!-- make probe-table -->).*?(<!-- end -->)", rf"\1\n\n{table}\n\n\2", PAGE.read_text())
     )
     return int("not measured" in table or "not confirmed" in table)
 

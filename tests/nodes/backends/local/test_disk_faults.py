@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.base import able
+from faults.base import as_capability
 from faults.disk import DiskFull, DiskLoss, FlushError, FlushStall, LyingFlush, SlowDisk
 from faults.power import PowerCut
 from faults.process import Kill
@@ -247,7 +247,7 @@ class SlowToExit(StubSystem):
         await machine.start("server", ["sh", "-c", script])
 
     async def status(self, node: str) -> NodeStatus:
-        await able(self._machine, Killable).kill()
+        await as_capability(self._machine, Killable).kill()
         raise NodeError("no answer")
 
 

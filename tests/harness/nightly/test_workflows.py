@@ -119,7 +119,7 @@ def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itsel
 
 def test_github_publishes_a_red_nightly_run_and_keeps_its_exit_code():
     text = (READY / "github.yml").read_text().replace("${{ env.RUN_NAME }}", "7.1")
-    restore, nightly_run, *later = yaml.safe_load(text)["jobs"]["nightly_run"]["steps"][2:]
+    restore, nightly_run, *later = yaml.safe_load(text)["jobs"]["nightly"]["steps"][2:]
     assert shell(nightly_run["run"], RUN_NAME="7.1") == 1
     assert Path(restore["with"]["path"], "7.1").is_dir()
     assert later[-1]["if"] == "${{ !cancelled() && steps.collect.outcome == 'success' }}"

@@ -1,8 +1,6 @@
 """Base classes and helper functions for the built-in faults.
 
-`NodeFault` applies a fault to several nodes concurrently. `Downtime` keeps nodes down until a fault is healed.
-`CrashOptions` lets a kill or a power cut happen at a crash point, which is a chosen step (such as a write or a
-flush) that a server takes before it acknowledges a write.
+A crash point is a chosen step, such as a write or a flush, that a server takes before it acknowledges a write.
 """
 
 from abc import abstractmethod
@@ -34,8 +32,7 @@ from harness.text import first_few
 class Downtime:
     """Tracks the nodes that one injection keeps down, and restarts them when the fault is healed.
 
-    Call `begin`, take the node down, and then call `confirm`. It is safe to call `end` after any of these steps.
-    If the restart fails, calling `end` again retries it.
+    Call `begin`, take the node down, and then call `confirm`. `end` is safe to call at any time, and to retry.
     """
 
     def __init__(self) -> None:
@@ -68,8 +65,7 @@ class Downtime:
             await machine.kill()  # the injection was interrupted, so only some processes may have been killed
         again = "" if await database_pids(world.system, machine) else " again"
         if not again and self._emptied.get(name):
-            # This may be a command that the adapter started just after the fault. Do not mistake it for the
-            # server.
+            # The server is dead, so any process found here is a leftover command of the system's adapter.
             await database_pids(world.system, machine, kill=True)
             again = " again"
         self._held.discard(name)
@@ -147,7 +143,7 @@ class NodeFault(Fault):
 
 
 async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evidence, ...]:
-    """Run the steps concurrently, and return their evidence in the order of the steps."""
+    """Await all `steps` concurrently, and return their evidence in the same order."""
     found = await together(steps)
     return tuple(evidence for each in found for evidence in (each if isinstance(each, tuple) else (each,)))
 
@@ -163,7 +159,7 @@ class CrashOptions(Options, frozen=True):
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
-        """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
+        """Crash a machine at the crash point, and return the killed pids (empty if it was never reached)."""
         assert self.at is not None, "the options name a step"
         target = as_capability(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # a process can have only one tracer
@@ -187,10 +183,7 @@ def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | No
 
 
 def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a random crash, either at an arbitrary time or at a crash point.
-
-    Half of the crashes without a crash point are short, so that the node restarts before its leases expire.
-    """
+    """Generate a random crash. Some crashes are short, so that the node restarts before its leases expire."""
     if draws.chance(0.5):
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None
         return InjectionSpec(target=draws.choice(ONE + MANY), for_s=for_s)

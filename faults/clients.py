@@ -41,7 +41,7 @@ class PinClients(Fault):
 
     @property
     def effects(self) -> Collection[Effect]:  # type: ignore[override]
-        """The effects include `UNFENCED` if only Acked's operator fences the system's old primaries."""
+        """Declare `UNFENCED` if the system relies on Acked's operator to stop an old primary."""
         operated = self._system is not None and ReplicaGroup.of(self._system)
         return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
 

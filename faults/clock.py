@@ -77,7 +77,6 @@ class ClockDrift(NodeFault):
 
 
 def _draw_jump(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a jump in either direction: shorter than a typical timeout, longer than one, or a whole hour."""
     by_s = draws.choice((-1, 1)) * draws.choice((0.3, 3, 3600))
     return InjectionSpec(target=draws.choice(ONE), options={"by_s": by_s})
 

@@ -1,7 +1,7 @@
 """Disk faults: destroyed disks, flipped bits, full disks, and flushes that fail, are slow, stall or do nothing.
 
-For most of these faults, the evidence is the number of the server's writes or flushes that the fault affected,
-which the disk counts. Where possible, the fault also probes the disk by writing and flushing a small file.
+Each disk counts the writes and flushes that a fault affects, and this count is the evidence that the fault took
+effect. Where possible, a fault also probes the disk by writing and flushing a small file.
 """
 
 import asyncio
@@ -129,7 +129,7 @@ _EXIT_WAIT_S = 3.0
 """A server that refuses to run on a damaged disk is expected to exit within this time."""
 _POLL_S = 0.05
 _MORE_PROBES = 4
-"""How many times healing may repeat its probe. A busy host delays some flushes, but a slow disk delays all."""
+"""How often to repeat a disk probe that still fails after healing. A busy host can delay a single probe."""
 _EFFECT_WAIT_S = 2.0
 """How long an injection waits for the fault to affect a write or a flush of the server."""
 
@@ -137,8 +137,8 @@ _EFFECT_WAIT_S = 2.0
 class BrokenDisk(NodeFault):
     """The base class of faults that make the targets' disks misbehave until the fault is healed.
 
-    The injection returns once the fault has affected the server, or after `_within_s`. `_shown_by` returns whether
-    a disk probe detected the fault. It is None for faults that a probe cannot detect.
+    The injection returns once the fault has affected the server, or after `_within_s`. If a disk probe can detect
+    the fault, a subclass sets `_shown_by` to a function that recognizes the fault in the probe's result.
     """
 
     needs: tuple[Capability, ...] = (FaultyDisk,)
@@ -199,16 +199,14 @@ class BrokenDisk(NodeFault):
             await asyncio.sleep(_POLL_S)
 
     async def _count_hits(self, world: World, name: str) -> int:
-        """Return how many times the fault has affected the server on a node."""
         return (await as_capability(world.machine(name), FaultyDisk).disk_fault_counts())[
             self.fault
         ] - self._before[name]
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         if not await self._count_hits(world, name):
-            await self._remove_fault(
-                world, name
-            )  # end the fault first, so that the count includes any late hit
+            # End the fault before counting again, so that the count is final.
+            await self._remove_fault(world, name)
         hits = await self._count_hits(world, name)
         what = f"{name}: {self.fault}, {plural(hits, 'time')}"
         if not hits and (name in self._seen or await self._unused(world, name)):
@@ -272,7 +270,7 @@ class FlushError(BrokenDisk):
 
 
 def _draw_full_disk(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a full or nearly full disk that lasts long enough for the server to need a new file."""
+    """Generate a disk-full fault that lasts long enough for the server to need a new file."""
     free_kb = draws.choice((0, 0, 2, 6, 12, 24))
     return InjectionSpec(target=draws.choice(ONE), options={"free_kb": free_kb}, for_s=6.0)
 
@@ -303,7 +301,6 @@ class DiskFull(BrokenDisk):
 
 
 def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a flush delay, ranging from slight to longer than the timeouts of leases and connections."""
     return InjectionSpec(target=draws.choice(ONE + MANY), options={"delay_ms": draws.choice((20, 100, 1000))})
 
 
@@ -325,7 +322,7 @@ class SlowDisk(BrokenDisk):
 
 
 def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a stall, preferring targets whose stalled disks should block all acknowledgements."""
+    """Generate a flush stall. Prefer targets without which the system should be unable to acknowledge writes."""
     return InjectionSpec(
         target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
     )
@@ -334,7 +331,7 @@ def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
 class FlushStall(NodeFault):
     """Blocks all flushes on the targets until the fault is healed.
 
-    A write that is both called and acknowledged during the stall cannot have been flushed on a target. The fault
+    A write that is both invoked and acknowledged during the stall cannot have been flushed on a target. The fault
     takes effect even if the server never flushes. Another fault on the same node may end the stall early, so the
     evidence records how long the stall lasted.
     """
@@ -381,7 +378,7 @@ class LyingFlush(BrokenDisk):
         self._shown_by = lambda probe: not probe.durable
 
     async def restart(self, world: World, name: str) -> tuple[Evidence, ...]:
-        """Restart the server. Its disk may be replaced only if the fault had an effect on that node."""
+        """Restart the server. If it refuses to start and the fault affected its disk, give it a blank disk."""
         return (await (ensure_running if name in self.spared else restart_or_replace_disk)(world, name),)
 
 
@@ -418,12 +415,10 @@ async def _keeps_running(world: World, name: str) -> bool:
 
 
 async def _probe(world: World, name: str) -> DiskProbe | None:
-    """Probe a node's disk. Return None if the machine has no power."""
     return await _unless_off(world, name, as_capability(world.machine(name), FaultyDisk).probe_disk)
 
 
 async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) -> T | None:
-    """Return the result of `ask`, or None if the machine has no power or loses power during the request."""
     if await is_off(world, name):
         return None
     try:
@@ -436,7 +431,7 @@ async def _unless_off(world: World, name: str, ask: Callable[[], Awaitable[T]]) 
 
 def _describe(probe: DiskProbe) -> str:
     if probe.error:
-        return f"a test of the disk failed: {probe.error}"
+        return f"a disk probe failed: {probe.error}"
     room = " found no free space; a write that needs no new space" if probe.full else ""
     kept = "is durable" if probe.durable else "is not durable"
-    return f"a test of the disk{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"
+    return f"a disk probe{room} was flushed in {probe.took_ns / 1e6:.1f} ms and {kept}"

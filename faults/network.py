@@ -1,10 +1,7 @@
 """The network partition fault, and the shapes that a partition can have.
 
-Links are blocked outside the machines. The evidence consists of pings and counts of dropped packets.
-
-A shape is computed as a directed graph. Its vertices are the nodes and `CLIENTS`, and it has an edge wherever
-packets can be delivered. The shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward), except
-for the shapes that isolate clients.
+A shape is computed as a directed graph of the nodes and `CLIENTS`, with an edge wherever packets can be delivered.
+Most shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward).
 """
 
 import asyncio
@@ -96,7 +93,7 @@ def cut_links(
     direction: Direction = Direction.MUTE,
     seed: int = 0,
 ) -> frozenset[Link]:
-    """Return the links that must be blocked to give the network of `nodes` and clients a shape.
+    """Return the links to block in order to partition `nodes` and the clients into the given shape.
 
     `seed` determines the random choices: the order of the ring, and which nodes are on each side of the bridge.
     The result is empty if the shape is impossible, such as a majority ring of two nodes.
@@ -170,7 +167,6 @@ _BRIEF_S = 0.1
 
 
 def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a random shape. If the cluster is too small for that shape, isolate the primary instead."""
     shapes = (
         Shape.HALVES, Shape.ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_ISOLATED, Shape.PRIMARY_CUT_OFF,
         Shape.CLIENTS_CUT_OFF, Shape.MAJORITY_RING, Shape.BRIDGE, Shape.ONE_WAY, Shape.ONE_WAY,
@@ -254,7 +250,7 @@ class Partition(Fault):
         if not self._links:
             return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
         switch = as_capability(world.cluster, Switch)
-        # A counter is not zero if another fault already blocks the same link.
+        # The counts of dropped packets may not start at zero, because another fault may block the same links.
         self._before = await switch.dropped()
         await switch.cut(self.key, self._links)
         if self._brief:
@@ -277,7 +273,7 @@ class Partition(Fault):
     async def _probe_briefly(self, world: World) -> tuple[Evidence, ...]:
         try:
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
-        except NodeError:  # the next step may have cut the power of a node that was sending a ping
+        except NodeError:  # another fault may have cut the power of the node that was sending a ping
             return (await probes.blocked(world, "cut", self._links, seed=self._seed, timeout_s=_BRIEF_S),)
 
     async def _count_dropped(self, world: World) -> tuple[Evidence, ...]:

@@ -70,7 +70,7 @@ class Promote(Fault):
         return "replica"
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Promote the node, and return its status as evidence. If the system refuses, the fault is idle.
+        """Promote the node, and return its status as evidence. The system may refuse the promotion.
 
         After a manual or forced promotion, a new epoch is sufficient evidence, because the node may not serve
         requests until its replicas are back.
@@ -103,7 +103,7 @@ class Promote(Fault):
 class Switchover(Fault):
     """Makes the running primary hand over to the target. The injection ends immediately and is not undone.
 
-    Unlike a promotion, a switchover must not lose writes, unless the system's contract permits that.
+    Unlike a promotion, a switchover must not lose writes, unless the system's declared guarantees permit that.
     """
 
     needs: tuple[Capability, ...] = (System.switch_over,)
@@ -114,10 +114,7 @@ class Switchover(Fault):
         return "replica"
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Request the switchover. The evidence is that a replica has become the primary.
-
-        Some systems choose the new primary themselves. The node that they choose is then recorded as the target.
-        """
+        """Request the switchover. If the system chooses another new primary, record that node as the target."""
         name, nodes = _single_target(targets), world.system.contract().nodes
 
         async def primaries() -> set[str]:
@@ -135,7 +132,7 @@ class Switchover(Fault):
         except NodeError as error:
             error_suffix = f": {error}"
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
-                self.effects = ()  # an ordinary failover may follow, so do not check it as a switchover
+                self.effects = ()  # a failover may follow, to which a switchover's guarantee does not apply
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
@@ -164,8 +161,8 @@ class _OperateOptions(Options, frozen=True):
 class Operate(Fault):
     """Calls a method of the system's adapter once for each target, to imitate an action of an operator.
 
-    `System.operations` declares the effects of each method. A method that is not listed there has unknown effects,
-    so it may be the permitted cause of any loss. Healing does not undo the action.
+    `System.operations` declares the effects of each method. If a method is not listed there, a violation that it
+    might have caused is reported as inconclusive. Healing does not undo the action.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -215,10 +212,7 @@ def _single_target(targets: tuple[str, ...]) -> str:
 
 
 async def _retry_until_received(world: World, name: str, promote: Callable[[], Awaitable[None]]) -> None:
-    """Retry a promotion until the node receives the request, because a starting node refuses connections.
-
-    An error is raised only if the node was already answering status requests, or after `_PROMOTED_S`.
-    """
+    """Retry a promotion for up to `_PROMOTED_S` while the node is unreachable, since it may still be starting."""
     loop = asyncio.get_running_loop()
     end, answers = loop.time() + _PROMOTED_S, False
     while True:

@@ -50,7 +50,6 @@ def links_of(world: World, targets: tuple[str, ...], *, clients: bool) -> tuple[
 
 
 def _draw_links(draws: Draws) -> dict[str, Any]:
-    """Choose at random whether a fault also affects the links to the clients."""
     return {"clients": True} if draws.chance(0.35) else {}
 
 
@@ -152,10 +151,7 @@ class Flaky(Fault):
         return (await probes.reopened(world, self._links),)
 
     async def _delay(self, world: World) -> tuple[Evidence, ...]:
-        """Measure the round-trip time of a ping, which should be at least twice the delay.
-
-        Several pings are sent, because some may be dropped. If none is answered, there is no evidence.
-        """
+        """Return evidence that a ping takes at least twice the delay, or no evidence if every ping is dropped."""
         loop = asyncio.get_running_loop()
         least_ms = 2 * self._faults.delay_ns // _MS
         timeout_s = 2 * self._faults.delay_ns / 1e9 + 2 * self._faults.jitter_ns / 1e9 + 1.0
@@ -180,7 +176,6 @@ class Flaky(Fault):
 
 
 def _draw_clog(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a clog of one node, or of several nodes one after another."""
     if draws.chance(0.5):
         return InjectionSpec(target=draws.choice(ONE), options=_draw_links(draws))
     options = {"swizzle_ms": draws.choice((20, 100, 300)), "seed": draws.below(1000)}
@@ -251,13 +246,11 @@ class Clog(Fault):
         return (await probes.reopened(world, self._links),)
 
     def _clog_order(self, targets: tuple[str, ...]) -> list[tuple[str, ...]]:
-        """Return the groups of targets in the order in which they are clogged."""
         if not self._pause_s:
             return [targets]
         return [(node,) for node in Draws(derive(self._seed, "clog")).shuffled(targets)]
 
     def _release_order(self, targets: tuple[str, ...]) -> list[tuple[str, ...]]:
-        """Return the groups of `_clog_order` in a different order."""
         clogged = self._clog_order(targets)
         released = Draws(derive(self._seed, "unclog")).shuffled(clogged)
         return released if released != clogged else released[::-1]

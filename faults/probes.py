@@ -66,7 +66,7 @@ async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Evi
 
 
 def evidence(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -> Evidence:
-    """Return evidence for `claim`, given whether the pings of each pair agree with it. See `Evidence.cut`."""
+    """Return evidence for `claim`. `claims` says whether each pair's pings agree. `cut` lists blocked links."""
     against = [pair for pair, holds in claims.items() if not holds]
     if against:
         return Evidence(what=f"pings show that these links are not {claim}: {_listing(against)}", shown=False)
@@ -74,7 +74,6 @@ def evidence(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()
 
 
 async def _probe(world: World, among: Sequence[Pair], *, timeout_s: float) -> dict[Pair, bool]:
-    """Return for each pair whether a probe was answered in time."""
     answers = await together(world.cluster.reach(*pair, timeout_s=timeout_s) for pair in among)
     return dict(zip(among, answers, strict=True))
 

@@ -41,8 +41,6 @@ _EXIT_POLL_S = 0.05
 
 
 class _ProcessFault(Fault):
-    """A fault that needs a running process."""
-
     _keep_coordinator = False
 
     async def suits(self, world: World, name: str) -> bool:
@@ -179,7 +177,7 @@ class Stop(_ProcessFault, NodeFault):
         system, machine = world.system, world.machine(name)
         grace_s = self._grace_s + world.cluster.patience_s / 4
         for process in system.database_processes or ("",):
-            # Announce the exit with signal 0, because `stop` may use a command that the machine cannot observe.
+            # Signal 0 kills nothing. It only tells the backend to expect this process to exit.
             await machine.terminate(process, by=0)
         try:
             async with asyncio.timeout(grace_s):
@@ -248,7 +246,6 @@ class Pause(_ProcessFault, NodeFault):
 
 
 def _draw_slowdown(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a slowdown of one or more nodes. This delays replies even if the backend cannot delay packets."""
     options = {"share": draws.choice((0.5, 0.8)), "period_s": draws.choice((0.05, 0.2, 0.2, 1.0))}
     return InjectionSpec(target=draws.choice(ONE + MANY), options=options)
 
@@ -306,7 +303,6 @@ class _PauseCycle:
         self._task = asyncio.create_task(self._cycle())
 
     async def first(self) -> None:
-        """Wait until the first cycle is complete or the task has failed."""
         first = asyncio.create_task(self._first.wait())
         try:
             await asyncio.wait([first, self._task], return_when=asyncio.FIRST_COMPLETED)
@@ -314,7 +310,6 @@ class _PauseCycle:
             first.cancel()
 
     def evidence(self) -> Evidence:
-        """Return the evidence that has been collected so far."""
         if self._task.done():
             return Evidence(what=f"{self._name}: the slowdown failed: {self._task.exception()}", shown=False)
         if not self._ran:

@@ -86,14 +86,12 @@ def run_checkers(
 
 
 def run_event_checkers(run: RecordedRun) -> tuple[CheckResult, ...]:
-    """Return the results of the checkers that need only node events, and not the final state of the run."""
+    """Run only the checkers that need nothing but node events (the nodes' own reports of what they did)."""
     chosen = (each for each in _built_in() if each.needs_only_events)
     return tuple(run_catching_errors(each.name, partial(each.check, run)) for each in chosen)
 
 
 def _check(checker: Checker, run: RecordedRun) -> CheckResult:
-    """Run a checker, and weaken its verdict if a fault with undeclared effects could explain the result."""
-
     def check(assumed: RecordedRun) -> CheckResult:
         result = checker.check(assumed)
         if not isinstance(result, CheckResult):
@@ -121,7 +119,6 @@ def _check_run(asked: CheckerSpec, run: RecordedRun, *, chosen: bool) -> CheckRe
 
 @cache
 def _built_in() -> Sequence[Checker]:
-    """Return Acked's own checkers, in the order of their results."""
     names = (name for name in plugins.installed(GROUP) if name not in third_party())
     return [assembly.checker(CheckerSpec(name=name)) for name in sorted(names, key=RESULT_ORDER.index)]
 
@@ -157,7 +154,7 @@ def run_catching_errors(name: str, check: Callable[[], CheckResult]) -> CheckRes
 
 @contextlib.contextmanager
 def detect_damaged_history(run: RecordedRun) -> Iterator[None]:
-    """Replace an exception by DamagedError if a malformed operation in the history may have caused it."""
+    """If the block raises an exception and the history has a malformed operation, raise DamagedError instead."""
     try:
         yield
     except SettingError:
@@ -199,7 +196,7 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
 
 def meaning(checker: str) -> str:
     """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
-    if checker not in plugins.installed(_GROUP):  # the name may be a file, which a report must not execute
+    if checker not in plugins.installed(_GROUP):  # the name may be a file path; looking it up would run it
         return HARNESS_CHECK_DESCRIPTIONS.get(checker, "")
     try:
         docstring = plugins.lookup(_GROUP, checker).__doc__ or ""

@@ -1,8 +1,9 @@
 """Groups the findings of all checkers by root cause, so that a report shows each problem once.
 
-Findings with the same verdict and key have the same cause. A finding is listed as a consequence of another cause
-only if its diagnosis names that cause and both involve the same operations. Titles are never parsed, and findings
-with different verdicts are never grouped.
+A finding is a problem that a checker reports. Its diagnosis, if any, names the violated rule and explains the
+violation step by step. Findings are grouped if they have the same verdict and the same key, which consists of the
+checker, the rule, and the kinds of the explanation steps. A finding is listed as a consequence of another cause
+only if its diagnosis names that cause and both involve the same operations.
 """
 
 from collections import Counter
@@ -48,10 +49,10 @@ def group_findings(
 
 
 def validate_findings(check: CheckResult) -> None:
-    """Raise TypeError if a plugin's findings cannot be grouped and saved, before they break the whole analysis."""
+    """Raise TypeError if a plugin's findings are malformed. They would otherwise break the whole analysis."""
     try:
         msgspec.json.decode(msgspec.json.encode(group_findings([check])[1]), type=list[RootCause])
-        for symptom in _symptoms(0, check):  # these fields are used only in combination with other checks
+        for symptom in _symptoms(0, check):  # also exercise the fields that link findings of different checks
             _consequences([symptom.diagnosis])
             frozenset().union(*symptom.diagnosis.through)
     except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
@@ -107,7 +108,6 @@ def steps_of(lines: Sequence[str]) -> tuple[ExplanationStep, ...]:
 
 
 def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
-    """Build a diagnosis from a finding's title and lines. The lines of an error are a traceback, so omit them."""
     _, *more = (
         each.title for each in check.findings if each.verdict is first.verdict and each.diagnosis is UNSET
     )
@@ -120,7 +120,7 @@ def _default_diagnosis(check: CheckResult, first: Finding) -> Diagnosis:
 
 def _find_parent(symptom: _Symptom, symptoms: Sequence[_Symptom]) -> _Symptom | None:
     """Return the symptom that caused this symptom, or None if other symptoms do not fully explain it."""
-    if symptom.verdict is not Verdict.FAILED:  # several checks may lack the same evidence
+    if symptom.verdict is not Verdict.FAILED:  # several checks may be inconclusive for the same reason
         for other in symptoms[: symptoms.index(symptom)]:
             alike = other.verdict is symptom.verdict and other.diagnosis.title == symptom.diagnosis.title
             if alike and not other.diagnosis.clause:
@@ -170,7 +170,6 @@ def _cause(symptoms: Sequence[_Symptom]) -> RootCause:
 
 
 def _consequences(diagnoses: Iterable[Diagnosis]) -> tuple[str, ...]:
-    """Return one phrase for each kind of consequence, with the counts added up."""
     counts, titles = Counter[tuple[str, str]](), []
     for diagnosis in diagnoses:
         if diagnosis.consequence:

@@ -1,7 +1,4 @@
-"""Searches the system's logs for forbidden patterns. Any match is a violation, even if no client was affected.
-
-A panic or a checksum error may appear only in a log. The patterns depend on the system, so the user gives them.
-"""
+"""Searches the system's logs for patterns that the user forbids, such as a panic. Any match is a violation."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -25,7 +22,7 @@ _LONGEST = 300
 
 
 def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], mask: Mask) -> CheckResult:
-    """Search logs, given by name, and quote matching lines with their secrets masked.
+    """Search `logs`, which maps each log's name to its lines. Quote matching lines with their secrets masked.
 
     If nothing matches but the logs are empty or incomplete, the result is inconclusive.
     """
@@ -77,7 +74,7 @@ def compile_patterns(patterns: Sequence[str]) -> tuple[re.Pattern[str], ...]:
 
 
 def logs_of_run(run: Path) -> Mapping[str, Iterable[str]]:
-    """Return the lines of all logs and all files of node events in a run's directory."""
+    """Return the lines of all logs in a run's directory, including the events that the nodes reported."""
     kept = {str(path.relative_to(run)): _event_lines(path) for path in node_events.files(run)}
     return {**logs_in(run / LOGS), **kept}
 

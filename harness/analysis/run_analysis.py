@@ -48,8 +48,8 @@ READING = "reading"
 def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
     """Check a recorded run and return its result.
 
-    `live` is true if the caller is the run itself. Otherwise, a directory without results means that the harness
-    was killed. A checker that raises an exception gets the verdict `error`, and the other checkers still run.
+    Pass `live=True` when calling from the run itself, which has not saved its results yet. Otherwise, missing
+    results mean that the harness was killed. A checker that raises an exception gets the verdict `error`.
     Raises UsageError if the directory contains no run, and DamagedError if a file is damaged.
     """
     scenario, state = recording.scenario, recording.state or RunState()
@@ -108,7 +108,8 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     history, reports = recording.history, recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
-        # A new primary may acknowledge an entry of an older epoch, which only node events would reveal.
+        # The nodes' event reports are incomplete, so the epochs and offsets in replies cannot be interpreted:
+        # a new primary may have acknowledged an entry from an older epoch.
         history = without_positions(history)
     return RecordedRun(
         contract=recording.system.contract().under(recording.injections),
@@ -150,7 +151,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
 
 
 def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
-    """Check the node events from before the size limit was reached, so that an early violation is still found."""
+    """If the events that the nodes reported exceeded their size limit, check those that were recorded."""
     reports = recording.reports
     if reports.cut_ns is None:
         return {}
@@ -286,5 +287,5 @@ def _finding(name: str, answer: Answer) -> Finding:
 
 
 def count_failovers(run: RecordedRun) -> int:
-    """Return `RunResult.failovers`, whether or not the scenario expects a failover."""
+    """Return the number of failovers that the run demonstrated. See `RunResult.failovers`."""
     return int(check_expectations({"failover": "shown"}, run, ()).statistics.get("failovers", 0))

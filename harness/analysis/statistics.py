@@ -23,7 +23,7 @@ OUTAGE_GAPS = 10
 """An outage must also last this many times the median gap."""
 
 OUTAGE_WRITES = 3
-"""During a fault, `OUTAGE_GAPS` does not apply to a gap in which at least this many writes went unacknowledged."""
+"""During a fault, a gap need not reach `OUTAGE_GAPS` if at least this many writes in it were not acknowledged."""
 
 
 class Statistics(Struct, frozen=True, kw_only=True):
@@ -49,7 +49,7 @@ def measure(
     calls, returns = array("q"), array("q")
     own_returns, unanswered, degraded = array("q"), array("q"), array("b")
     busy_ns = 0
-    # After an operator's promotion, the harness's writes measure its own wait and not the system's recovery.
+    # If the harness had to promote a node itself, its later writes do not show how fast the system recovers.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
@@ -82,7 +82,7 @@ def measure(
         )
 
     def waited(begin_ns: int, by_ns: int) -> bool:
-        """Return whether a write that was called by `by_ns` waited in the gap that starts at `begin_ns`."""
+        """Return whether a write was invoked by `by_ns` and was still unacknowledged after `begin_ns`."""
         unanswered_ns = np.asarray(unanswered)
         slow = (called <= by_ns) & (returned > begin_ns)
         return bool(slow.any() or ((unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)).any())
@@ -105,7 +105,6 @@ def measure(
 
 
 def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[tuple[str, int, int]]:
-    """Yield the name, start and end of each named injection. If a name is reused, the last injection counts."""
     if state is None or state.stopped_ns is None:
         return
     for name, injection in {
@@ -133,9 +132,9 @@ def _outages(
 ) -> Iterator[Outage]:
     """Yield the long gaps between acknowledgements, and the gap after the last acknowledgement.
 
-    `busy_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted call times of the
-    unacknowledged writes. If a fault was injected near the start of a gap, the outage starts with that fault. Any
-    other gap may be a pause of the workload, so it counts only if `waited` finds a write that was pending in it.
+    `busy_ns` is the time at which the clients stopped. `unanswered_ns` contains the sorted invocation times of the
+    unacknowledged writes. A gap that did not start with a fault may be just a pause in the workload, so it counts
+    only if a write was pending during the gap.
     """
     import numpy as np
 
@@ -166,7 +165,7 @@ def _outages(
 def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None:
     """Return the length in seconds of the longest outage since the first fault, or None if one never ended.
 
-    Outages after healing count too, because a system may replace its primary only then.
+    Outages after healing count too, because a system may not replace its primary until the fault is healed.
     """
     since = [each for each in outages if each.faults or any(f.from_ns <= each.from_ns for f in faults)]
     return max((each.seconds for each in since), default=None) if all(each.ended for each in since) else None

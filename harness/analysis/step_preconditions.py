@@ -1,8 +1,8 @@
 """Evaluates the preconditions of the steps in a scenario, such as "the primary acknowledged a write".
 
-During a run, a step waits until its preconditions are met. Afterwards, the analysis evaluates them again on the
-recording, with the same code. No precondition requires the system to misbehave. For example, if a server is
-allowed to block writes, it is enough that clients kept sending them.
+Each step injects one fault. During a run, a step waits until its preconditions are met. Afterwards, the analysis
+evaluates them again on the recording. A correct system must be able to meet them. For example, if a server is
+allowed to block writes, the precondition is only that clients kept sending writes.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -37,7 +37,7 @@ CONNECT_S = 0.6
 
 
 class Observed(Struct, frozen=True):
-    """The data on which preconditions are evaluated. `writes` has the clients' writes, including pending ones."""
+    """The data on which preconditions are evaluated. `writes` includes client writes that are still pending."""
 
     injections: Sequence[Injection]
     writes: Collection[Operation]
@@ -141,7 +141,6 @@ class _Window:
         return min(write.return_ns or self.until_ns, self.until_ns)
 
     def ended(self) -> Iterator[Operation]:
-        """Yield the writes that were called and that returned within the window."""
         for write in self.observed.writes:
             if (
                 write.return_ns is not None
@@ -189,7 +188,7 @@ def _successor(window: _Window) -> PreconditionResult:
 
 
 def _tried(window: _Window) -> PreconditionResult:
-    """Check that clients kept trying to write, measured from the first write's call to the last write's end."""
+    """Check that clients kept attempting writes for long enough."""
     writes = [
         write
         for write in window.observed.writes
@@ -230,7 +229,7 @@ def _usual_latency_s(window: _Window) -> float:
 
 
 def _stepped_down_s(window: _Window) -> float | None:
-    """Return the seconds until the primary stepped down, or None. Failing to answer does not count."""
+    """Return the seconds until the primary reported another role, or None if it never did."""
     answers = window.answers
     led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
     denials = [each.at_ns for each in answers if each.at_ns > led_ns]
@@ -248,7 +247,7 @@ def _returned(window: _Window) -> PreconditionResult:
 
 
 def _ran(window: _Window) -> PreconditionResult:
-    """Check that a server ran long enough, measured from its first answer, when its timeouts must have begun."""
+    """Check that a server ran long enough. Count from its first answer, by which time its timers are running."""
     wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
@@ -269,7 +268,7 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 
 def _rebuilding(window: _Window) -> PreconditionResult:
-    """Check that a node is still copying data. No answer also counts, since many servers are silent meanwhile."""
+    """Check that a node is still copying data. Assume so if it is silent, as many servers are while they copy."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)

@@ -1,4 +1,1 @@
-"""Executes one run: starts the system, runs clients while injecting faults, and reads the final state.
-
-Start with `lifecycle`, which calls the phases in order.
-"""
+"""Executes one run, from starting the system to reading its final state. Begin reading at `lifecycle`."""

@@ -1,4 +1,7 @@
-"""Checks that the machines and the system have the capabilities that the faults need."""
+"""Checks that the machines and the system have the capabilities that a scenario's faults need.
+
+A plan pairs each step of the scenario with its fault. A step may name a fallback for an unsupported fault.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -85,7 +88,7 @@ def describe(capability: Capability) -> str:
 
 
 def is_supported(capability: Capability, cluster: Cluster, system: System | None) -> bool:
-    """Return whether the cluster, the system or every machine has a capability not in `Cluster.missing`."""
+    """Return whether the cluster, the system or every machine has a capability. `Cluster.missing` can veto it."""
     if not isinstance(capability, type):
         return plugins.implements(system, capability)
     machines: Iterable[Any] = cluster.machines.values()
@@ -103,7 +106,6 @@ def _fallback(step: FaultStep, system: System) -> tuple[FaultStep, Fault]:
 
 
 def _why(capability: Capability, cluster: Cluster, system: System) -> str:
-    """Explain why a capability is missing. Suggest only backends on which the system can run."""
     neither = f"neither the {cluster.backend} machines nor the system {system.name} can do that"
     why = cluster.missing.get(capability.__name__) or neither
     if isinstance(why, MissingCapability) and not system.simulated_program:

@@ -1,7 +1,5 @@
 """Runs the clients, which are asyncio tasks that perform the operations of a generator.
 
-Operations are not kept in memory. Each call and each return is written directly to the history file.
-
 All clients share one thread, so the harness itself can become the bottleneck. `watch` detects this saturation
 and records it, so that the measured throughput is not attributed to the system under test.
 """
@@ -32,10 +30,10 @@ FIRST_BACKOFF_S = 0.002
 LONGEST_BACKOFF_S = 0.05
 
 ASK_AGAIN_S = 0.001
-"""Blocked workers wake this long after a change, so that many changes cause only one wake-up."""
+"""A worker that is blocked on other workers asks the generator again this long after one of them advances."""
 
 PINNED_EVERY = 4
-"""While clients are pinned, one in this many workers writes to a pinned node, and one to the new primary."""
+"""A fault can pin clients to a node. Of this many workers, one then writes to it, and one to the new primary."""
 
 GRACE_S = 1.0
 """A call that has not returned this long after its timeout is abandoned, and no result is recorded for it."""
@@ -44,9 +42,8 @@ GRACE_S = 1.0
 class ClientRunner:
     """Runs `workers` workers until the generator is exhausted or `stop` is called.
 
-    Worker w starts as process w. After each unknown outcome, its process id grows by `workers`. A worker whose
-    calls fail immediately backs off for 2 to 50 ms, so that a system that is down does not fill the history with
-    thousands of failed operations per second.
+    Worker w starts with the process id w, and adds `workers` to it after each unknown outcome. A worker backs off
+    if its calls fail immediately, so that a system that is down does not flood the history with failures.
     """
 
     def __init__(self, source: Source, *, run: RunContext, workers: int) -> None:
@@ -76,10 +73,7 @@ class ClientRunner:
             self._giving_up = asyncio.get_running_loop().call_later(wait_s, _wake, self._over)
 
     async def run(self) -> None:
-        """Run all workers until they finish.
-
-        If a worker raises, the runner stops the other workers and raises the same error (see `Session.perform`).
-        """
+        """Run all workers until they finish. If one raises an exception, stop the others and re-raise it."""
         loop = asyncio.get_running_loop()
         self._over = loop.create_future()
         sessions, timeout_s = {}, self._run.scenario.operation_timeout_s
@@ -131,7 +125,6 @@ class ClientRunner:
                 await asyncio.sleep(0)
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
-        """Perform a call and track it in the run's `Traffic`. Only runs whose steps need this pay the overhead."""
         run, traffic = self._run, self._run.traffic
         await traffic.allowed.wait()
         write = bool(run.workload.writes(invocation))
@@ -152,14 +145,14 @@ class ClientRunner:
         steered = pins and turn % PINNED_EVERY <= 1
         if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
-        if turn % PINNED_EVERY:  # otherwise all clients might stay with an old primary that still answers
+        if turn % PINNED_EVERY:  # otherwise all clients might keep using an old primary that still answers
             return replace(invocation, node=self._successor({pin.node for pin in pins}))
         pin = min(pins, key=lambda each: each.writes)
         pin.writes += 1
         return replace(invocation, node=pin.node)
 
     def _successor(self, pinned: Collection[str]) -> str | None:
-        """Return a primary that is not pinned, if one is known. A simulation uses the last promotion."""
+        """Return a primary to which no clients are pinned, if one is known."""
         run = self._run
         if run.observed:
             return primary_of(
@@ -192,7 +185,6 @@ class ClientRunner:
         return None
 
     async def _sleep(self, worker: int, seconds: float | None) -> None:
-        """Sleep for `seconds` or until the runner stops. A blocked worker also wakes when others advance."""
         if self._stopped:
             return
         loop = asyncio.get_running_loop()
@@ -231,13 +223,13 @@ def _backoff(answer: CallResult, former_s: float) -> float:
 WINDOW_S = 0.5
 
 BUSY = 0.9
-"""The thread is saturated if it runs, or waits for a CPU, for this fraction of a window."""
+"""The thread is saturated if it runs, or waits for a CPU, for this fraction of a measurement window."""
 
 REACHED = 0.9
 """The clients count as keeping up if they make this fraction of the calls that the requested rate implies."""
 
 LEAST_WINDOWS = 3
-"""Saturation is reported only after this many windows, because startup or a brief load spike can cause fewer."""
+"""Saturation is reported only after this many saturated windows, so that a brief load spike is ignored."""
 
 _SCHEDULER = Path("/proc/thread-self/schedstat")
 

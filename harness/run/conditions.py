@@ -1,7 +1,4 @@
-"""Waits for the conditions (`when`, `until`) and the preconditions of the steps in a fault plan.
-
-Conditions depend only on node statuses and client replies, so they work for any system that reports its roles.
-"""
+"""Waits for the conditions under which a scenario injects (`when`) or heals (`until`) a fault."""
 
 import asyncio
 import contextlib
@@ -36,7 +33,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
-    """Return whether a step can stop waiting for a precondition, because it is met or can never be met."""
+    """Return whether the wait for a fault's precondition can end, because it is met or can never be met."""
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     fact = step_preconditions.evaluate(
         precondition, injection, observed, run.clock.now_ns(), during=injection.injected_ns is not None
@@ -45,7 +42,7 @@ def meets(run: RunContext, precondition: Precondition, injection: Injection) -> 
 
 
 async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
-    """Wait until only the last primary is down, and the logs of all replicas can be compared."""
+    """Wait until no node other than the last primary is down, and the logs of all replicas can be compared."""
     while True:
         if await run.world.down() <= {targets.primary}:
             with contextlib.suppress(NodeError):

@@ -1,8 +1,4 @@
-"""The state that all phases of a run share.
-
-`RunContext` contains the cluster, the system, the open files and the progress of the run. `Traffic` tracks the
-calls in progress, so that a step can pause the clients while it injects its fault.
-"""
+"""The state that all phases of a run share."""
 
 import asyncio
 import contextlib
@@ -55,8 +51,8 @@ OVERDUE = 5
 class Traffic:
     """Tracks the clients' calls. Before each call, a worker awaits `allowed` and then calls `begin`.
 
-    A client that is waiting for a reply makes no new call. If a fault blocks calls that were already in progress,
-    no write may ever start during the fault. A step avoids this by pausing the clients while it injects the fault.
+    If a fault blocks the calls in progress, all clients wait for replies, and no write is invoked during the
+    fault. To avoid this, a scenario can pause the clients while the fault is being injected.
     """
 
     def __init__(self) -> None:
@@ -80,7 +76,7 @@ class Traffic:
             self._silent.set()
 
     def note_latency(self, latency_ns: int) -> None:
-        """Record the latency of a write that was called while no fault was active."""
+        """Record the latency of a write that was invoked while no fault was active."""
         self._latencies_ns.append(latency_ns)
 
     @contextlib.asynccontextmanager
@@ -105,9 +101,8 @@ class Traffic:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(at_most_s):
                 await self._wrote.wait()
-                for _ in range(
-                    OVERDUE
-                ):  # a single long sleep could elapse entirely while the host is stalled
+                # Sleep several times, because one long sleep could elapse entirely while the host is stalled.
+                for _ in range(OVERDUE):
                     await asyncio.sleep(self._usual_s)
 
     @property
@@ -116,7 +111,7 @@ class Traffic:
 
 
 QUICK_S = 5.0
-"""After an interrupt, this is the time limit for each of recovery, the final reads and fetching the logs."""
+"""After an interrupt, each remaining phase (recovery, final reads, fetching logs) is limited to this time."""
 
 RECENT_WRITES = 50_000
 """How many recent writes are read back from a promoted node. The limit bounds the cost of a promotion."""
@@ -125,10 +120,7 @@ T = TypeVar("T")
 
 
 class RunContext:
-    """The cluster, the system, the open files and the progress of one run.
-
-    `faults` has one fault for each step of the scenario. The attribute `state` is saved for the analysis.
-    """
+    """The cluster, the system, the open files and the progress of one run. `state` is saved for the analysis."""
 
     def __init__(
         self,
@@ -178,14 +170,14 @@ class RunContext:
         self.simulated = isinstance(self.cluster, HasSimulatedTime)
         self.patience_s = self.cluster.patience_s
         self.watchdog = Watchdog(self.patience_s)
-        if not self.simulated:  # more tasks would change a simulated history
+        if not self.simulated:  # the watchdog's extra tasks would change the history that a seed produces
             self.watchdog.guard(self.system)
         time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
         observer.on_start(self.clock, simulated=self.simulated)
         self.world = FaultCoordinator(cluster=self.cluster, system=self.system)
         self.schedules: list[FaultSchedule] = []
-        """The schedules that still need healing."""
+        """The fault schedules that have been started and not yet healed."""
         self.steering = steering
         """The socket through which another process controls the run, if any. See `harness.run.steering`."""
         self.own_processes = itertools.count(-1, -1)
@@ -194,13 +186,13 @@ class RunContext:
         self.recovery_writes: deque[Invocation] = deque()
         self.last_writes: deque[Invocation] = deque()
         self.written: deque[str] = deque(maxlen=RECENT_WRITES)
-        """The keys of the latest acknowledged writes, if the run is `observed`."""
+        """The keys of the latest acknowledged writes. Empty in a simulation."""
         self.sampled: dict[str, NodeStatus | None] = {}
         """The latest sampled status of each node, or None for a node that did not answer."""
         self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
-        """All status samples. Like `writes` (client writes by id), they are kept only for preconditions."""
+        """All status samples. These and `writes` are kept only if a fault has preconditions."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
         self.rejoined_late = False
@@ -208,24 +200,23 @@ class RunContext:
 
     @cached_property
     def final_plan(self) -> tuple[tuple[FaultStep, Fault], ...]:
-        """The final power cut, if the scenario has one."""
+        """The power cut that a scenario can request at the end of the run, or an empty plan."""
         return ((FINAL_CUT, assembly.fault(FINAL_CUT)),) if self.scenario.final_power_cut else ()
 
     @cached_property
     def traffic(self) -> Traffic:
-        """The clients' calls in progress. They are tracked only if a step needs them."""
+        """The clients' calls in progress. They are tracked only if the timing of a fault depends on them."""
         return Traffic()
 
     @property
     def observed(self) -> bool:
-        """Whether the harness polls the nodes during the run. In a simulation, that would change the history."""
+        """Whether the harness polls the nodes. It does not in a simulation, where polling changes the history."""
         return not self.simulated
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""
         self.spool, origin = spool, self.clock.origin
-        # Limit the size of node events only in an observed run, where the checkers can fall back on status
-        # samples.
+        # Cap the size of the nodes' event reports only if the checkers can fall back on status samples.
         machines = tuple(self.cluster.machines)
         self.evidence.start(
             spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
@@ -246,7 +237,7 @@ class RunContext:
             state.seconds = {**state.seconds, name: state.seconds.get(name, 0.0) + loop.time() - began}
 
     async def with_grace(self, work: Coroutine[Any, Any, T]) -> T:
-        """Await `work`. Raises Interrupted `QUICK_S` after the first interrupt, or at the second one."""
+        """Await `work`. Raises Interrupted at a second interrupt, or `QUICK_S` seconds after the first."""
         return await unless(self.interrupts.patience(QUICK_S), work)
 
     def fail(self, error: Exception) -> None:

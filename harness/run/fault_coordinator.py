@@ -1,8 +1,7 @@
 """Coordinates faults that act on the same node.
 
 Several faults may keep a node down or paused at the same time. The node is restarted or resumed only when the
-last of these faults releases it, so that healing one fault never undoes another. A power cut releases its node
-only after restoring the power, so it is an error if a machine is still off after the last release.
+last of these faults releases it, so that healing one fault never undoes another.
 """
 
 import asyncio
@@ -18,7 +17,7 @@ from harness.tasks import together
 
 
 class FaultCoordinator:
-    """Implements `harness.api.World` for one run."""
+    """Implements `harness.api.World`, the interface through which faults act on the cluster."""
 
     def __init__(self, *, cluster: Cluster, system: System) -> None:
         self.cluster = cluster

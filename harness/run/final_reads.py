@@ -1,8 +1,8 @@
-"""The final phase of reads, which reads every written key from every node and records the results in the history.
+"""Reads every written key from every node at the end of a run, and records the results in the history.
 
 A node may reply that the data does not exist, for example because its table is gone. A misconfigured client would
 get the same reply. The reply is therefore recorded as an empty read only if the node repeats it for each key, and
-the client has found data before. The parameter `proven` indicates that the second condition is met.
+the client is known to be configured correctly (`proven`), for example because an earlier read found data.
 """
 
 import asyncio
@@ -97,7 +97,6 @@ async def _examine(run: RunContext, keys: tuple[str, ...], node: str, *, proven:
 
 
 async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, proven: bool) -> str | None:
-    """Read all keys from one node. Return an error message, or None on success."""
     missing: list[Invocation] = []
     async with harness_session(run, least_timeout_s=READ_S) as session:
         for invocation in run.workload.final_reads(keys, node):
@@ -150,5 +149,4 @@ async def _read_missing(
 
 
 def _found(answer: CallResult) -> bool:
-    """Return whether a read found data under at least one key."""
     return answer.reply is not None and any(value not in (None, []) for value in answer.reply.value or ())

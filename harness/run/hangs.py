@@ -1,8 +1,7 @@
 """Detects database drivers that hang, so that they neither block the run nor look like a failed server.
 
-Every timeout works by canceling a call. Some drivers never return from a canceled call. Others return, but keep
-a lock or a partly read reply, so that every later call times out. In both cases a healthy cluster seems to be
-down.
+Every timeout works by canceling a call to the system's adapter. Some drivers never return from a canceled call.
+Others keep a lock or a partly read reply, so that every later call times out and a healthy cluster seems down.
 """
 
 import asyncio
@@ -41,10 +40,7 @@ class Watchdog:
         self._cancelled: dict[asyncio.Future[Any], str] = {}
 
     def guard(self, system: System) -> None:
-        """Wrap the public coroutine methods that the adapter defines, so that they are invoked through `call`.
-
-        `route` is not wrapped, because it runs inside a client's call, which is already monitored.
-        """
+        """Route the adapter's public coroutine methods through `call`. `route` is already monitored elsewhere."""
         for name, function in inspect.getmembers(type(system), inspect.iscoroutinefunction):
             if not name.startswith("_") and name != "route" and function is not vars(System).get(name):
                 method = getattr(system, name)
@@ -87,7 +83,7 @@ class Watchdog:
 async def check_status_timeouts(
     system: System, cluster: Cluster, nodes: Sequence[str], readable: Collection[str]
 ) -> None:
-    """Raise PluginError if `status` keeps timing out because of the adapter. This may kill servers.
+    """Raise PluginError if the adapter's `status` method keeps timing out through its own fault. May kill servers.
 
     The adapter is at fault if a new client could read the node (it is in `readable`). It is also at fault if
     `status` still times out after the server is killed, because the kernel then resets or refuses all connections.
@@ -119,7 +115,6 @@ async def _keeps_timing_out(system: System, node: str) -> bool:
 
 
 async def _times_out(system: System, node: str) -> bool:
-    """Return whether `status` fails with a timeout, either the harness's or the adapter's own."""
     cause: BaseException | None = None
     try:
         await status_of(system, node)
@@ -131,7 +126,6 @@ async def _times_out(system: System, node: str) -> bool:
 
 
 def _places(task: "asyncio.Future[Any]") -> Iterator[str]:
-    """Yield the file and line of each coroutine on a task's stack, innermost last. Skip asyncio's frames."""
     waiting: object = task.get_coro() if isinstance(task, asyncio.Task) else None
     while inspect.iscoroutine(waiting) and (frame := waiting.cr_frame):
         if not frame.f_globals.get("__name__", "").startswith("asyncio."):

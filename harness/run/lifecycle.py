@@ -1,7 +1,7 @@
 """Executes a run by calling its phases in order: up, start, run, heal, recover, read, logs, check, down.
 
-If the scenario has a final power cut and the run has passed so far, the power is cut after the reads. The recovery
-and the reads are then repeated.
+A scenario can request a final power cut. If the run has passed so far, all nodes then lose power after the reads,
+and the phases `recover` and `read` are repeated.
 
 Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
 first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
@@ -111,7 +111,6 @@ async def execute(run: RunContext) -> RunResult:
 
 
 async def _record(run: RunContext) -> None:
-    """Run the phases that write to the recording, and close its files."""
     try:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
             run.open_files(spool)
@@ -163,8 +162,7 @@ async def _recover_and_read(run: RunContext) -> None:
 async def _passes_so_far(run: RunContext) -> bool:
     """Return whether the run would pass if it ended now.
 
-    This is checked before the final power cut, which could hide a violation by permitting a loss or by restarting
-    a node that is stuck.
+    The final power cut could hide an earlier violation, because it may permit a loss or restart a stuck node.
     """
     if run.interrupts.stop.is_set() or run.state.error:
         return False
@@ -172,9 +170,8 @@ async def _passes_so_far(run: RunContext) -> bool:
     so_far = Recording(run.directory, replace(run.scenario, final_power_cut=False), run.system, run.workload)
     so_far.state = _completed_state(run)
     analyze_so_far = partial(analyze, so_far, live=True)
-    with run.phase(
-        "check"
-    ):  # use a thread, because a blocked event loop would make the adapter's calls time out
+    # Use a thread, because a blocked event loop would make the adapter's calls time out.
+    with run.phase("check"):
         result = (
             analyze_so_far() if run.simulated else await run.with_grace(asyncio.to_thread(analyze_so_far))
         )
@@ -216,10 +213,7 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Run the background tasks: status sampling, CPU starvation detection, and the automatic operator.
-
-    A simulation only samples statuses, and only if a precondition needs them.
-    """
+    """Run the background tasks: status sampling, CPU starvation detection, and the stand-in for an operator."""
     preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
     if not (run.observed or any(each.sampled for each in preconditions)):
         yield

@@ -4,9 +4,8 @@ Each step of the fault plan becomes one injection that runs in its own task, so 
 injection has begun, its fault is always healed, even after an error or an interrupt. An error in a fault does not
 stop the run. It is recorded in the injection, which then does not count as having taken effect.
 
-Normally a slow injection does not delay other steps. On slow backends, and in plans that wait for conditions, one
-step can take so long that later steps would overtake it. `StepOrder` prevents this by stopping the scenario's
-clock while a fault is being injected or healed, and while a step waits for a condition.
+On slow backends, and in plans that wait for conditions, one step can take so long that later steps would overtake
+it. In those runs, `StepOrder` stops the scenario's clock while a step injects, heals, or waits for a condition.
 """
 
 import asyncio
@@ -32,8 +31,6 @@ from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Precondition
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 
 INJECT_S = 30.0
-"""The timeout of an injection."""
-
 HEAL_S = 30.0
 """The timeout of one attempt to heal."""
 
@@ -75,7 +72,7 @@ class FaultSchedule:
     meets: Callable[[Precondition, Injection], bool] | None = None
     """Returns whether an injection can stop waiting for a precondition."""
     rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
-    """Pauses the clients while a step with `quiet` injects its fault."""
+    """Pauses the clients while a fault is being injected, if its step sets `quiet`."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -104,7 +101,7 @@ class FaultSchedule:
                 await self._injected[id_].wait()
 
     async def reach(self, at_s: float) -> None:
-        """Wait for the faults planned before `at_s`. If steps are kept in order, also wait for earlier heals."""
+        """Wait for the injections planned before `at_s`. If `StepOrder` is in use, wait for such heals too."""
         await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
 
     async def heal_all(self) -> None:
@@ -206,7 +203,7 @@ class FaultSchedule:
     async def _await_preconditions(
         self, preconditions: tuple[Precondition, ...], step: FaultStep, injection: Injection
     ) -> None:
-        """Wait for preconditions, up to a limit. The step runs anyway, since it may still find a violation."""
+        """Wait a limited time for preconditions. Continue even if they are unmet, as a violation may show up."""
         end_ns = self.clock.now_ns() + step.bound_s(preconditions) * 1e9
         while self.meets and self.clock.now_ns() < end_ns:
             if all(self.meets(each, injection) for each in preconditions if each.awaited):
@@ -214,7 +211,6 @@ class FaultSchedule:
             await unless(self._ending.wait(), asyncio.sleep(POLL_S))
 
     async def _keep_active(self, injection: Injection, step: FaultStep) -> Injection:
-        """Keep a fault active until the step's `during` preconditions and `until` condition are met."""
         try:
             await self._await_preconditions(step.during, step, injection)
             met = await self._await_condition(step.until, step)
@@ -339,7 +335,7 @@ def _heal_at_s(step: FaultStep) -> float:
 
 
 def _without_spared(injection: Injection) -> Injection:
-    """Move the nodes on which the fault was idle from `targets` to `spared`, and add other affected nodes."""
+    """Move the nodes on which the fault had no effect from `targets` to `spared`. Add other affected nodes."""
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
     affected = dict.fromkeys(
@@ -374,7 +370,7 @@ class StepOrder:
         self._origin_s = self._loop.time() - now_s
 
     async def reach(self, at_s: float) -> None:
-        """Wait until all earlier actions have ended, and the planned time since the last of them has passed."""
+        """Wait until all earlier actions have ended, and then for the planned gap between them and `at_s`."""
         for action, planned_s in self._moments.items():
             if planned_s < at_s:
                 await self._ended[action].wait()

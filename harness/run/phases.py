@@ -68,9 +68,9 @@ async def up(run: RunContext) -> None:
 
 
 async def start(run: RunContext) -> None:
-    """Set up and start the system, and wait until every node has its role and has received the first write.
+    """Set up and start the system, and wait until every node has its role and a first write has been replicated.
 
-    Raises NodeError as soon as a process exits, or after the scenario's `ready_s`.
+    Raises NodeError if a process exits, or if this takes longer than the scenario's `ready_s`.
     """
     with run.phase("start"):
         await unless(run.interrupts.stop.wait(), _start(run))
@@ -120,7 +120,7 @@ async def _first_write(run: RunContext, session: Session) -> str:
             await together(run.system.start(machine) for machine in run.cluster.machines.values())
             await run.system.form()
             formed = True
-            if not run.simulated:  # a request would change the history of every recorded seed
+            if not run.simulated:  # an extra request would change the history that a seed produces
                 await wait_for_roles(run.system)
     except TimeoutError as error:
         why = f"starting took more than {ready_s:g} s" if limit.expired() else str(error) or "timed out"
@@ -192,14 +192,12 @@ def new_schedule(run: RunContext) -> FaultSchedule:
 
 
 async def _stop_after_faults(run: RunContext, runner: ClientRunner, schedule: FaultSchedule) -> None:
-    """Stop the clients at the time limit, or later if a fault is overdue."""
     await asyncio.sleep(run.scenario.time_limit_s)
     await schedule.reach(run.scenario.time_limit_s)
     runner.stop()
 
 
 async def _find_last_primary(run: RunContext) -> None:
-    """Record the current primary if a fault still keeps a node down."""
     with contextlib.suppress(NodeError):
         if dead := await run.world.down():
             run.rejoined_late = True
@@ -240,7 +238,7 @@ async def _fetch_logs(run: RunContext, machine: Machine) -> None:
 
 
 async def disconnect(system: System) -> None:
-    """Close the connections that the system uses for `status`."""
+    """Close the connections that the system's adapter uses to query the status of nodes."""
     async with asyncio.timeout(DISCONNECT_S):
         await system.disconnect()
 

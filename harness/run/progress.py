@@ -1,7 +1,4 @@
-"""Records the progress of a run in its directory, for the live view and the report's timeline.
-
-The progress consists of throughput, latency, active faults, and samples of each node's role and replication lag.
-"""
+"""Records a run's throughput, latency, active faults, node roles and replication lag, for display to the user."""
 
 import asyncio
 import bisect
@@ -153,7 +150,7 @@ class LagMeter:
         """Each offset of the current primary, and the time at which the primary first reported it."""
 
     def samples(self, at_ns: int, answers: Mapping[str, NodeStatus | None]) -> Iterator[StatusSample]:
-        """Yield a sample for each answer of one round. None stands for a node that gave no answer."""
+        """Yield a sample for each answer in one round of polling. None means that the node did not answer."""
         statuses = {node: status for node, status in answers.items() if status is not None}
         primary = primary_of(statuses)
         head = None if primary is None else self._note(at_ns, primary, statuses[primary])
@@ -176,7 +173,6 @@ class LagMeter:
             )
 
     def _note(self, at_ns: int, primary: str, status: NodeStatus) -> int | None:
-        """Remember and return the primary's offset."""
         head, term = applied_offset(status), (primary, status.epoch)
         if head is not None:
             if term != self._term or head < self._reached[-1][0]:
@@ -195,7 +191,7 @@ def _offset(status: NodeStatus) -> int | None:
 
 
 class ReportedStatus:
-    """Derives status samples from node events. Simulations use it, because polling would change the history."""
+    """Derives status samples from the events that nodes report. Simulations use this instead of polling."""
 
     def __init__(self, system: System, data_nodes: Collection[str]) -> None:
         self._system, self._data_nodes = system, data_nodes
@@ -232,10 +228,7 @@ class ReportedStatus:
 
 
 async def sample(run: RunContext, file: LineFile) -> None:
-    """Record samples from the start of the clients until cancelled.
-
-    Each node has at most one pending request. A node that does not answer does not delay the other nodes' samples.
-    """
+    """Poll each node's status and record it, from the time the clients start until this task is cancelled."""
     meter, asked = LagMeter(), dict[str, asyncio.Task[NodeStatus | None]]()
     reported: set[type] = set()
     await run.started.wait()

@@ -1,8 +1,7 @@
 """Waits until the system is ready, both before the clients start and after the faults are healed.
 
 The system is ready when a primary has acknowledged a write. The harness takes these writes from the workload, so
-they are unique, and are recorded and checked like all other writes. While waiting, `NodeProgress` distinguishes
-replicas that are catching up from replicas that are stuck.
+they are recorded and checked like all other writes.
 """
 
 import asyncio
@@ -29,7 +28,7 @@ STILL_S = 5.0
 
 
 class NodeProgress:
-    """Tracks when each node last made progress. A `joining` node that has no offset counts as making progress."""
+    """Tracks when each node last made progress. A node that is still loading a copy counts as making progress."""
 
     def __init__(self, contract: Contract) -> None:
         self._contract = contract
@@ -37,7 +36,7 @@ class NodeProgress:
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
         self._goal = 0
-        """The offset that an up-to-date node has reached: the primary's in the previous round, or the highest."""
+        """The primary's offset in the previous round of polling. Without a primary, it is the highest offset."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._in_step_s: dict[str, float] = {}
@@ -96,7 +95,7 @@ PAUSE_S = 0.1
 """The minimum pause between two attempts."""
 
 CATCH_UP_S = 60.0
-"""The extra time for replicas that still advance at the deadline."""
+"""How much longer to wait for replicas that are still catching up at the deadline."""
 
 
 class DataMissingError(NodeError):
@@ -118,12 +117,8 @@ async def write_until_acknowledged(
 ) -> str:
     """Pop and perform `writes` until the primary acknowledges one, and return that primary.
 
-    With `degraded=False`, neither the acknowledgement nor the primary's status may be degraded. The status
-    matters because a write can reach all fast replicas even though the primary no longer waits for them.
-    `progress` gets the statuses of each attempt.
-
-    Raises NodeError or DataMissingError after the deadline, with the status of each node and the error of the
-    last write.
+    With `degraded=False`, a write does not count if either its reply or the primary's status says that the system
+    runs with fewer copies than usual. Raises NodeError or DataMissingError after the deadline.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
@@ -165,9 +160,8 @@ async def write_until_acknowledged(
 async def wait_for_copies(run: RunContext, write: Invocation, primary: str, deadline_s: float) -> None:
     """Wait until an acknowledged write is visible on every replica, so that faults start on a complete cluster.
 
-    Replicas are skipped if they cannot be read, or if they are configured to apply writes late. After the
-    deadline, the run continues with a warning, because it is up to the checkers to report a write that never
-    arrives.
+    Replicas are skipped if they cannot be read, or if they are configured to apply writes late. Missing the
+    deadline causes only a warning, because it is up to the checkers to report a write that never arrives.
     """
     if plugins.implements(run.system, System.open_copy) or run.system.contract().reads.apply_delay_s:
         return
@@ -183,7 +177,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
 
 
 async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
-    """Return why `peek` does not find an element on a node, or "" if it does. These reads are not recorded."""
+    """Return why a written element is not visible on a node, or "" if it is. These reads are not recorded."""
     reads = [each for each in run.workload.final_reads([element[0]], node) if each.f == "peek"]
     async with harness_session(run, least_timeout_s=STATUS_S) as session:
         for read in reads:
@@ -202,7 +196,7 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
 async def dead_nodes(run: RunContext) -> tuple[str, ...]:
     """Return the nodes whose server has crashed, and that have no process left that could restart it.
 
-    Callers use this only to save the time of waiting for those nodes, so the result is empty in a simulation.
+    This only serves to save real time by not waiting for those nodes. In a simulation, the result is empty.
     """
     died, dead = (
         set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},
@@ -223,7 +217,6 @@ async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) 
 
 
 def _rejection_reason(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
-    """Return why a write does not count, or None if `primary` acknowledged it."""
     reply = answer.reply
     if answer.outcome is not Outcome.OK or reply is None:
         return f"the last write: {answer.error}"
@@ -248,8 +241,8 @@ class Settling(NamedTuple):
 async def settle(system: System, nodes: tuple[str, ...], *, deadline_s: float) -> Settling:
     """Wait until all nodes have applied the same offset, or until a node has made no progress for `deadline_s`.
 
-    A configured apply delay extends that limit. If all nodes make progress, the wait ends at most `CATCH_UP_S`
-    after `deadline_s`. If the system reports no offsets, the wait ends as soon as every node answers.
+    If the nodes keep making progress without converging, give up after `deadline_s` plus `CATCH_UP_S`. If the
+    system reports no offsets, the wait ends as soon as every node answers.
     """
     loop, contract = asyncio.get_running_loop(), system.contract()
     progress, began_s = NodeProgress(contract), loop.time()

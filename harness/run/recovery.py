@@ -1,8 +1,8 @@
 """The recovery phase, which waits after healing until the system acknowledges writes and its nodes agree.
 
-If the contract does not require the cluster to elect a primary by itself, the harness acts as the operator and
-promotes a node, following `harness.api.runbook`. This promotion is recorded as an injection, but it is not a
-fault. It must preserve every write that was stored on any of the nodes that the operator compared.
+If the system does not guarantee to elect a primary by itself, the harness acts as the operator and promotes a
+node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection, but it
+permits no loss: every write that was stored on one of the candidates must survive.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ REACH_S = 10.0
 
 _PAUSE_S = 0.2
 _STEERED_IDS = 10_000
-"""The first id of the operator's injections if another process injects faults, whose number is not known."""
+"""The first id for the operator's promotions if another process injects the faults and uses the lower ids."""
 
 
 async def recover(run: RunContext) -> None:
@@ -96,7 +96,7 @@ async def run_on_call_operator(run: RunContext) -> None:
 
 
 async def check_adapter_health(run: RunContext) -> None:
-    """Raise PluginError if the adapter hangs or has crashed, so that a failed recovery is not a false positive.
+    """Raise PluginError if the system's adapter hangs or has crashed, which would look like a failed recovery.
 
     Call this after the final reads, because it may kill servers.
     """
@@ -108,7 +108,7 @@ async def check_adapter_health(run: RunContext) -> None:
             await run.with_grace(
                 hangs.check_status_timeouts(run.system, run.cluster, run.nodes, run.readable)
             )
-            await run.with_grace(phases.disconnect(run.system))  # it raises what ended a background task
+            await run.with_grace(phases.disconnect(run.system))  # re-raises errors of background tasks
     except PluginError:
         if failed:
             state.recovered = state.settled = state.protected = None
@@ -151,7 +151,7 @@ async def _write_again(run: RunContext, session: Session, *, rescued: bool = Fal
 
 
 async def _await_protection(run: RunContext, session: Session, wait_s: float) -> None:
-    """Write until an acknowledgement is no longer degraded."""
+    """Write until the system acknowledges a write with its usual number of copies, and record whether it did."""
     try:
         run.state.final_primary = await write_until_acknowledged(
             run, session, run.last_writes, wait_s, degraded=False
@@ -164,8 +164,8 @@ async def _await_protection(run: RunContext, session: Session, wait_s: float) ->
 async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     """Wait until all nodes have applied the same offset.
 
-    If a node rejoined after the clients had stopped, make one more write. PostgreSQL needs this: a base backup
-    taken while a commit waits for its standby hides that commit until the next commit.
+    If a node rejoined after the clients had stopped, make one more write. In PostgreSQL, if a base backup is
+    taken while a commit waits for a standby, that commit is invisible on the copy until the next commit.
     """
     dead = await dead_nodes(run)
     settling = await settle(
@@ -183,7 +183,7 @@ async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
 
 
 async def _rescue(run: RunContext) -> bool:
-    """Promote a node if the runbook calls for it. Return whether a promotion was attempted."""
+    """Promote a node if the cluster cannot recover without help. Return whether a promotion was attempted."""
     system, machines = run.system, tuple(run.cluster.machines)
     statuses = await ask(system, machines)
     counted = run.state.counted = tuple(node for node, status in statuses.items() if status.counts)
@@ -245,7 +245,6 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
 
 
 def _next_id(run: RunContext) -> int:
-    """Return the id for an injection that is not a step of the plan."""
     first = _STEERED_IDS if run.steering else len(run.plan)
     return first + sum(each.id >= first for each in run.injections.injections)
 

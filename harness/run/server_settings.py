@@ -80,8 +80,8 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    # Omitted options are tested without their value. Drop the `=`, or `Mask` would hide all text after
-    # `password='`.
+    # A reason may end with an option whose value is empty, such as `password='`. Remove the `=`, because `Mask`
+    # would treat all following text as a secret.
     reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}

@@ -2,8 +2,8 @@
 
 This is the only module that decides the outcome of an operation. A reply is OK, `OperationFailed` is FAIL, and a
 timeout or any other exception is INFO. After INFO, the request may still be in flight. As in Jepsen, the session
-therefore closes its connections and continues under a new process id. If the scenario sets `keep_clients` and the
-system supports it, the connections are kept, as they would be in an application that continues after an error.
+therefore closes its connections and continues under a new process id. A scenario can set `keep_clients` to keep
+the connections instead, as an application might.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ ABSENT_CONFIRMATIONS = 3
 
 
 class CallResult(Struct, frozen=True, kw_only=True):
-    """The result of a call. `reply` is set if the outcome is OK. `absent` means that it raised DoesNotExist."""
+    """The result of a call. `reply` is set if the outcome is OK. `absent` means that DoesNotExist was raised."""
 
     outcome: Outcome
     reply: Reply | None
@@ -56,12 +56,9 @@ class Session:
     async def perform(self, invocation: Invocation, *, nothing: Reply | None = None) -> CallResult:
         """Make a call, record it, and return the result.
 
-        If the client raises DoesNotExist and `nothing` is given, the call succeeds with that reply. The timeout
-        cancels the client, but cannot stop a client that ignores cancellation. If the caller is cancelled or the
-        session is abandoned, the call stays in the history without a return.
-
-        Raises UsageError if the client lacks the operation or returns no `Reply`, and DirectoryError if the
-        history can't be written.
+        If the client raises DoesNotExist and `nothing` is given, the call succeeds with `nothing` as its reply. If
+        the caller is cancelled or the session is abandoned, the call stays in the history without a return.
+        Raises UsageError if the client is faulty, and DirectoryError if the history cannot be written.
         """
         run, reply, error, absent = self._run, None, None, False
         call_ns = run.clock.now_ns()
@@ -138,7 +135,7 @@ class Session:
                     system.routed_client(self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
-            # Workers need no watchdog, because each already runs in a task that can be abandoned.
+            # Only the harness's own calls need the watchdog. A hung worker's task can simply be abandoned.
             if self.process < 0 and not self._run.simulated:
                 method = partial(self._run.watchdog.call, invocation.f, method)
             reply = await method(*invocation.args)
@@ -149,7 +146,7 @@ class Session:
         return reply
 
     def abandon(self, worker: asyncio.Task[None]) -> None:
-        """Discard the result of the call in progress, and cancel its worker unless the timeout has done so."""
+        """Discard the result of the call in progress, and cancel `worker` if no timeout has cancelled it yet."""
         self._abandoned = True
         if not (self._calling and self._timer.expired) or self._run.simulated:
             worker.cancel()
@@ -198,8 +195,8 @@ class CallTimer:
     """A cheaper `asyncio.timeout` for consecutive calls. After a timeout, `expired` is true until the next call.
 
     Creating a timer for each call would take a sixth of the CPU time of a write to Redis. With `reuse`, one timer
-    serves many calls, and is rescheduled when it fires before the current deadline. Simulations do not use
-    `reuse`, so that calls that start at the same instant time out in the order in which they started.
+    serves many calls, and is rescheduled when it fires before the current deadline. Simulations cannot use
+    `reuse`, because simultaneous calls must time out in the order in which they started.
     """
 
     def __init__(self, timeout_s: float, *, reuse: bool) -> None:

@@ -33,7 +33,7 @@ def set_receiver(receiver: Receiver) -> None:
 
 
 def block() -> None:
-    """Block the signals just before the exit, because the interpreter removes its handlers as it shuts down."""
+    """Block the signals. Call this just before exiting, because Python removes its handlers during shutdown."""
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
 
 

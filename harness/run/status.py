@@ -30,10 +30,7 @@ _open = WeakValueDictionary[tuple[int, str], _OpenRequests]()
 async def ask(
     system: System, nodes: tuple[str, ...], *, silent_s: float = STATUS_S, within_s: float = STATUS_S
 ) -> dict[str, NodeStatus]:
-    """Ask all nodes concurrently, and return the status of each node that answers `within_s`.
-
-    Once a primary has answered, the remaining nodes get only `silent_s` more.
-    """
+    """Return the status of each node that answers `within_s`, or within `silent_s` after a primary answers."""
     loop = asyncio.get_running_loop()
     asked = [asyncio.create_task(_after_sample(system, node)) for node in nodes]
     pending, statuses, end = set(asked), dict[str, NodeStatus](), loop.time() + within_s
@@ -109,7 +106,6 @@ def describe(statuses: Mapping[str, NodeStatus]) -> str:
 async def extremes(role: str, system: System, replicas: Mapping[str, NodeStatus]) -> tuple[str, ...]:
     """Return the replicas with the most data (`MOST_ADVANCED`) or the least (`LEAST_ADVANCED`).
 
-    If the system implements `compare`, that method ranks the nodes. Otherwise, the offsets in the statuses do.
     Raises NodeError if a node does not answer, or if two nodes cannot be compared.
     """
     pairs = tuple(combinations(replicas, 2))
@@ -139,7 +135,6 @@ async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: s
 
 
 def _reached(system: System, node: str, status: NodeStatus) -> int:
-    """Return the offset up to which a node is known to have every entry."""
     if status.flushed is None:
         raise NodeError(
             f"{system.name} cannot report how much {node} has: it has no `compare`, nor `flushed` in its status"

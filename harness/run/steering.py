@@ -29,7 +29,7 @@ from harness.tasks import cancel_and_wait
 PACKET_BYTES: Final = 1 << 17
 
 FIRST_WRITE_S: Final = 10.0
-"""Requests wait up to this long for a client's first write. An earlier fault would test nothing."""
+"""Requests are not served until a client's write has been acknowledged, or until this time has passed."""
 
 SHORTEST_S: Final = 0.001
 """The resolution of the times in the saved scenario."""
@@ -134,7 +134,7 @@ class Steering:
 
     def _save(self) -> None:
         run = self._run
-        limit_s = round(self._since_s(self._started_ns) + 2 * SHORTEST_S, 3)  # later than any rounded heal
+        limit_s = round(self._since_s(self._started_ns) + 2 * SHORTEST_S, 3)  # with a margin for rounding
         scenario = replace(run.scenario, faults=tuple(self._steps), time_limit_s=limit_s)
         run.scenario = run.recording.scenario = scenario
         files.write_json(run.directory / SCENARIO_FILE, scenario)

@@ -2,7 +2,7 @@
 
 Roles come from the current status of the nodes. A primary that does not answer still counts as the primary. If
 the primary has crashed or stepped down, the fault waits for the next primary, because a cluster is most fragile
-just after an election. If several nodes match, a seeded random choice picks among those the fault can affect.
+just after an election. If several nodes match, one that the fault can affect is chosen at random.
 """
 
 import asyncio
@@ -64,11 +64,10 @@ class ResolvedTargets(Struct, frozen=True, kw_only=True):
 
 
 class Targets:
-    """Resolves the targets of one run, and remembers the targets that steps have named.
+    """Resolves the targets of one run. A step of the scenario can name its targets for later steps to reuse.
 
-    `primary` is the initial primary. `runs` and `down` are the methods of `FaultCoordinator`. `sampled` returns
-    the latest sampled status of each node, which reveals a new primary that is too busy to answer within
-    `silent_s`. `ruined` returns the nodes whose disks a fault has damaged or destroyed.
+    `runs` returns whether a node's server is running, and `down` the nodes that faults keep down. `sampled`
+    returns the last known status of each node, and `ruined` the nodes whose disks were damaged or destroyed.
     """
 
     def __init__(
@@ -114,11 +113,7 @@ class Targets:
         return statuses
 
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
-        """Return the nodes that `target` stands for now.
-
-        Waits up to `PRIMARY_WAIT_S` for a suitable node, for the primary to go down if the role requires that, and
-        for a `$name` to be bound. Raises NodeError if the wait times out.
-        """
+        """Return the nodes that `target` stands for now. Raises NodeError if none is found in `PRIMARY_WAIT_S`."""
         chosen: set[str] = set()
         found = ResolvedTargets(nodes=())
         for part in target.split("+") if target else ():
@@ -136,7 +131,7 @@ class Targets:
             await asyncio.sleep(ASK_EVERY_S)
 
     async def _part(self, part: str, draws: Draws, suits: Suits, before: ResolvedTargets) -> ResolvedTargets:
-        """Resolve one part of `a+b`. If the part does not depend on the primary, keep the primary of `before`."""
+        """Resolve one part of a combined target such as `a+b`. `before` is the result for the preceding part."""
         if part.startswith("$"):
             nodes = await _retry(lambda: self._bound_to(part[1:]))
         elif part in self._nodes:
@@ -197,10 +192,7 @@ class Targets:
             await asyncio.sleep(ASK_EVERY_S)
 
     async def _candidates(self, role: str, statuses: Mapping[str, NodeStatus], primary: str) -> Sequence[str]:
-        """Return the candidates for a role. If no node reports that it is a replica, all non-primaries qualify.
-
-        `replicas` includes running nodes that do not answer or have no role yet, so that the fault misses none.
-        """
+        """Return the candidates for a role. If no node reports that it is a replica, all non-primaries qualify."""
         if role in _PRIMARY:
             return (primary,)
         if role not in ROLES:
@@ -227,7 +219,7 @@ class Targets:
         return found or others
 
     async def _election_pending(self, role: str, statuses: Mapping[str, NodeStatus]) -> bool:
-        """Return whether to wait for a new primary. A crashed primary can still be the target `primary`."""
+        """Return whether to wait for a new primary before resolving a role."""
         if role == "last-primary" or self._system.contract().failover.kind is Failover.MANUAL:
             return False
         assert self.primary is not None, "there was one"
@@ -256,7 +248,7 @@ class Targets:
         return await extremes(role, self._system, replicas)
 
     async def _new_primary(self) -> str:
-        """Find a primary other than the one that the last step found, which may still report its old role."""
+        """Return the new primary. The previous primary is not asked, because it may still claim that role."""
         others = tuple(node for node in self._nodes if node != self._former)
         statuses = await ask(self._system, others, silent_s=self._silent_s)
         if (primary := primary_of(statuses)) is None:
@@ -296,7 +288,6 @@ def _is_witness(status: NodeStatus | None) -> bool:
 
 
 async def _retry(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Repeat an attempt that raises NodeError, for up to `PRIMARY_WAIT_S`."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PRIMARY_WAIT_S
     while True:

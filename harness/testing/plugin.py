@@ -1,8 +1,7 @@
 """The options, the marker, the fixtures and the hooks of the pytest plugin.
 
 A project enables the plugin with `addopts = -p harness.testing.plugin`. The rest of Acked is imported only when a
-fixture is used. The project's other tests therefore start quickly, and work even if the project has its own
-package called `nodes`.
+fixture is used, so that the project's other tests start quickly and never clash with Acked's package names.
 """
 
 import argparse

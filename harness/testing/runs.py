@@ -1,7 +1,7 @@
 """The objects that the pytest fixtures provide: `Acked`, `LiveCluster` and `FinishedRun`.
 
-Each run executes `acked run` in a child process, because the local backend needs a process that has no threads
-and may enter new namespaces.
+Each run executes `acked run` in a child process, because the local backend enters new Linux namespaces, which only
+a single-threaded process can do.
 """
 
 import contextlib
@@ -38,7 +38,7 @@ from harness.verdict import Verdict
 __tracebackhide__ = True
 
 _SUMMARY = re.compile(rb'\{"name":.*"directory":.*\}$', re.MULTILINE)
-"""Finds the output of `acked run --json` among the lines that an adapter may print."""
+"""Finds the output of `acked run --json` among other lines that the child process may print."""
 
 
 class FinishedRun(RunResult, frozen=True, kw_only=True):
@@ -80,7 +80,7 @@ class _Child:
                 stdout=stdout,
                 stderr=stderr,
                 pass_fds=[theirs.fileno()],
-                start_new_session=True,  # the child gets Ctrl-C only once, from `stopping_on_errors`
+                start_new_session=True,  # keep Ctrl-C from the child; `stopping_on_errors` signals it instead
             )
 
     def wait(self) -> None:
@@ -126,7 +126,7 @@ class LiveCluster:
         """Let the clients work for `seconds`. Simulated time advances only while a method of this class runs."""
         if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
             pytest.fail(f"wait() takes a number of seconds, 0 or more, not {seconds!r}")
-        for second in range(int(seconds) + 1):  # between two requests, the run notices if pytest was killed
+        for second in range(int(seconds) + 1):  # short requests let the child notice if pytest is killed
             self._ask(steering.WaitRequest(min(1.0, float(seconds) - second)))
 
     def status(self) -> Mapping[str, NodeStatus]:
@@ -199,7 +199,7 @@ class Acked:
     _clusters: list[LiveCluster] = field(default_factory=list)
 
     def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
-        """Run a scenario and return its result. An invalid scenario fails the test, but a verdict does not."""
+        """Run a scenario and return its result, whatever the verdict. An invalid scenario fails the test."""
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
 
     def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:

@@ -1,7 +1,7 @@
-"""Implements `harness.api.machine.Machine` for real processes, by calling the agent's `MachineService`.
+"""Implements `harness.api.machine.Machine` for real processes.
 
-Local machines call the service in-process. SSH and Vagrant machines call it over an SSH channel. Each backend has
-a subclass that adds the capabilities which are specific to that backend.
+The work is done by `MachineService`, a part of the agent (the program that Acked runs on each host). Local
+machines call the service in-process. SSH and Vagrant machines call it over SSH.
 """
 
 import asyncio
@@ -33,9 +33,8 @@ from nodes.backends.process_output import ProcessHandle, ProcessTable
 class AgentMachine:
     """A `Machine` whose processes can be killed and paused, and that can lose its power and its disk.
 
-    The protocols of `harness.api` document the methods. The cluster's `missing` lists the capabilities that the
-    host does not permit. A machine without power has no processes: killing, pausing and resuming do nothing, and
-    calls that need power raise NodeError.
+    The protocols in `harness.api` document the methods. While the power is off, killing, pausing and resuming do
+    nothing, and calls that need power raise NodeError.
     """
 
     address = ""
@@ -61,7 +60,6 @@ class AgentMachine:
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> CommandResult:
-        """Run a command with PATH, HOME, LANG and `env`. Do not wait for a daemon that the command starts."""
         status, stdout, stderr = await self.service.processes.run(
             list(argv), stdin, dict(env or {}), timeout_s=timeout_s
         )
@@ -75,7 +73,6 @@ class AgentMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> ProcessHandle:
-        """Start a supervised process; raises NodeError if it cannot start, or if its name is already in use."""
         process = self.processes.add(name, self.service.processes, on_line)
         try:
             async with self._without_stalls():
@@ -105,7 +102,9 @@ class AgentMachine:
             raise NodeError(
                 f"{self.name}: cannot create a directory for the user {user}: {last_line(done.stderr)}"
             )
-        if done.stdout:  # flush only a new directory: a flush also makes the server's changes durable
+        if (
+            done.stdout
+        ):  # the directory is new; a needless flush could make the server's unflushed changes durable
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
 
@@ -184,7 +183,7 @@ class AgentMachine:
     async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:
         """End all flush stalls, and prevent new ones, during an action that a stall would block.
 
-        With `outage`, the stalled flushes are not released, because the power cut must keep them from succeeding.
+        Set `outage` if the action cuts the power. The stalled flushes then stay blocked, so that none succeeds.
         """
         self._disk_users += 1
         try:
@@ -199,7 +198,6 @@ class AgentMachine:
 
 
 _FILES_AT_ONCE = 8
-"""A node may have thousands of small files, and each one costs a round trip."""
 
 
 async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: int) -> None:
@@ -209,7 +207,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
     copies belong to the current user, with mode 0644 if the original was world-readable and 0600 otherwise.
 
     Raises DirectoryError if `local` cannot be written, and NodeError if `remote` cannot be read or exceeds
-    `limit_mb`. Files that were copied completely stay.
+    `limit_mb`. Files that were copied completely before the error are kept.
     """
     entries = iter(await files.walk(remote))
     remaining = limit_mb << 20
@@ -231,7 +229,7 @@ async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: i
                     if file.write(data) < CHUNK_BYTES:
                         break
                 else:
-                    return  # a running system deletes files
+                    return  # the file was deleted after it was listed
                 file.flush()
                 os.fchmod(file.fileno(), 0o644 if entry["mode"] & stat.S_IROTH else 0o600)
                 os.utime(file.fileno(), ns=(entry["modified_ns"], entry["modified_ns"]))

@@ -32,7 +32,7 @@ class ExternalMachine(Machine):
 
 
 class ExternalBackend(Backend):
-    """The addresses of servers that somebody else runs."""
+    """The backend for servers that somebody else operates."""
 
     no_shell = "external machines have no shell: use a system that only connects, such as `managed`"
 

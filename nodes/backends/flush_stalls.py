@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 
 class StallTimes:
-    """The flush stalls of one disk, by key. Stalls may overlap, and may be interrupted before they are healed."""
+    """The flush stalls of one disk. Each stall is identified by a key, so that stalls can overlap."""
 
     def __init__(self, now_ns: Callable[[], int]) -> None:
         self._now_ns = now_ns
@@ -13,7 +13,6 @@ class StallTimes:
         self._lasted_ns: dict[str, int] = {}
 
     def begin(self, key: str) -> None:
-        """Note that a stall begins."""
         self.active[key] = self._now_ns()
 
     def lasted_ns(self, key: str) -> int:

@@ -2,7 +2,7 @@
 
 A link carries packets in one direction, each with a random latency. A partition (`cut`) drops packets. A clog
 queues packets and delivers them when it is healed. `PacketFaults` delay, drop, duplicate, reorder and throttle
-packets. Each fault has a key, so that faults can overlap and be healed independently.
+packets. Each fault is identified by a key, so that faults can overlap and be healed independently.
 
 `KeyedSwitch` tracks overlapping partitions for the backends that implement them with a firewall.
 """
@@ -33,7 +33,7 @@ HELD_BACK_NS = 5 * MS
 
 
 class PacketLink:
-    """The link from one host to another. Faults affect probes too, but the counters ignore probes."""
+    """The link from one host to another. Its counters ignore probes (the harness's own reachability tests)."""
 
     def __init__(self, draws: random.Random, base_ns: int, spread_ns: int) -> None:
         self.shapes: dict[str, PacketFaults] = {}
@@ -44,13 +44,12 @@ class PacketLink:
         self._faults: PacketFaults | None = None
         self._base_ns, self._spread_ns = base_ns, spread_ns
         self.free_ns = 0
-        """When a throttled link will have sent its backlog."""
+        """The time at which a throttled link will have sent its backlog."""
         self._random = draws.random
         self._opening: list[Callable[[], object]] = []
 
     @property
     def counts(self) -> PacketCounts:
-        """How many packets the `PacketFaults` have affected so far."""
         return PacketCounts(
             delayed=self.delayed,
             lost=self.lost,
@@ -60,14 +59,13 @@ class PacketLink:
         )
 
     def set_faults(self, key: str, faults: PacketFaults | None) -> None:
-        """Set or remove the faults of `key`."""
         self.shapes.pop(key, None)
         if faults is not None:
             self.shapes[key] = faults
         self._faults = combine(self.shapes.values()) if self.shapes else None
 
     def arrivals(self, now_ns: int, size_bytes: int, *, probe: bool = False) -> tuple[int, ...]:
-        """Return the zero, one or two arrival times of a packet. Partitions and clogs are applied on arrival."""
+        """Return the arrival time of each copy of a packet. The caller must apply partitions and clogs."""
         flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
         faults = self._faults
         if faults is None:
@@ -118,10 +116,7 @@ class PacketLink:
 
 
 class PacketNetwork:
-    """All links of a network. `harness.api.capabilities` documents the methods for faults.
-
-    `stream` returns the random number generator for a given name.
-    """
+    """All links of a network. `stream` returns the random number generator for a given name."""
 
     def __init__(
         self, stream: Callable[[str], random.Random], *, base_ns: int = BASE_NS, spread_ns: int = SPREAD_NS
@@ -173,7 +168,7 @@ class PacketNetwork:
 
 
 class KeyedSwitch(ABC):
-    """Tracks the partitions of a `harness.api.capabilities.Switch`. A link is blocked while any key blocks it."""
+    """Tracks overlapping partitions for a firewall. A link is blocked while any partition includes it."""
 
     def __init__(self, places: Collection[str]) -> None:
         self._names = frozenset(places)

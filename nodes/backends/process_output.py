@@ -25,10 +25,10 @@ LONGEST_LINE_BYTES = 1 << 20
 
 _WARN_AT = 0.8
 _TAIL_BYTES = 1 << 15
-"""Enough for an error and the list of options that some servers print after it."""
+"""How much recent output is kept. Some servers print a long list of options after an error message."""
 _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
-"""Output that is followed by a pause of this length is not considered as the reason for an exit."""
+"""When a process resumes printing after this long, its earlier output is no longer a candidate exit reason."""
 
 _REASONS = (
     re.compile(
@@ -42,7 +42,7 @@ _REASONS = (
 
 
 class LineBuffer:
-    """Splits a stream into lines. To limit memory use, a line longer than LONGEST_LINE_BYTES is only logged."""
+    """Splits a stream into lines. A line longer than LONGEST_LINE_BYTES is logged but not passed to listeners."""
 
     def __init__(self) -> None:
         self._held = b""
@@ -63,7 +63,7 @@ class LineBuffer:
         return block, lines
 
     def rest(self) -> bytes:
-        """Return the unfinished last line. It is only logged, because a partial node event cannot be trusted."""
+        """Return the unfinished last line. Do not pass it to listeners, which would parse it as if complete."""
         rest, self._held = self._held, b""
         return rest
 
@@ -71,7 +71,7 @@ class LineBuffer:
 class LogStream:
     """One output stream of a process, appended to the descriptor `log`.
 
-    `recorder` and `on_line` receive each complete line. If there is a recorder, the log omits those lines.
+    `recorder` and `on_line` receive each complete line. A recorder stores the lines itself, so the log omits them.
     """
 
     def __init__(
@@ -100,11 +100,9 @@ class LogStream:
 
     @property
     def last_line(self) -> str:
-        """The last of `lines`, or an empty string."""
         return "".join(self.lines[-1:])
 
     def take(self, at_ns: int, chunk: bytes) -> None:
-        """Handle output that arrived at `at_ns`."""
         if not self._recorded:
             earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
             self._tail, self._tail_ns = (earlier + chunk)[-_TAIL_BYTES:], at_ns
@@ -117,7 +115,6 @@ class LogStream:
                 listener(at_ns, line)
 
     def end(self) -> None:
-        """Close the stream. Idempotent."""
         if rest := self._buffer.rest():
             self._write(rest + b"\n")  # the other stream may still write to the same log
         self._close()
@@ -168,7 +165,7 @@ def open_log(
     except OSError as error:
         raise DirectoryError(f"cannot open a log: {error}") from error
     if os.fstat(fd).st_size > 0:
-        with suppress(OSError):  # on a full disk, the first lost line causes the warning
+        with suppress(OSError):  # if the disk is full, `LogStream` warns when its own write fails
             os.write(fd, f"--- {path.stem} started again, {datetime.now(UTC):%F %T} UTC\n".encode())
     return LogStream(os.dup(fd), path, limit_mb, recorder, on_line), LogStream(fd, path, limit_mb)
 
@@ -204,17 +201,16 @@ class ProcessHandle:
             await self._supervisor.stop(self.number, grace_s)
 
     def reason(self) -> str:
-        """Return the output line that best explains the exit. After SIGKILL, that is the last error line."""
+        """Return the output line that best explains the exit. After SIGKILL, return the last line of stderr."""
         out, err = self.streams
         return err.last_line if self.returncode == KILLED else find_exit_reason([*out.lines, *err.lines])
 
     def on_exit(self, status: int) -> None:
-        """Record the exit status."""
         if not self._status.done():
             self._status.set_result(status)
 
     def abandon(self) -> None:
-        """Close the log and count the process as killed, because no more events will arrive."""
+        """Close the log and mark the process as killed. Call this when no exit event can arrive."""
         for stream in self.streams:
             stream.end()
         self.on_exit(KILLED)
@@ -240,7 +236,7 @@ class ProcessTable:
         return self._processes[-1]
 
     def on_event(self, event: Mapping[str, Any], at_ns: int | None = None) -> None:
-        """Handle an event of the machine's service that arrived at `at_ns` (default: now)."""
+        """Handle an event that the machine sent. `at_ns` is its arrival time, and defaults to now."""
         match event:
             case {"event": "output", "process": number, "stream": stream, "data": b""}:
                 self._processes[number].streams[stream].end()
@@ -257,12 +253,12 @@ class ProcessTable:
                 self._config.on_port_conflict(text)
 
     def abandon(self) -> None:
-        """Count all processes as killed, because the machine's host is gone."""
+        """Mark all processes as killed. Call this when the machine's host is unreachable or has lost power."""
         for process in self._processes:
             process.abandon()
 
     def last_lines(self) -> str:
-        """Return the last error output of each process, as a suffix for a message."""
+        """Return the last stderr line of each process, formatted for appending to an error message."""
         lines = ((process.name, process.streams[1].last_line) for process in self._processes)
         return "".join(f"; the last output of {name}: {line}" for name, line in lines if line)
 

@@ -49,13 +49,13 @@ class LocalBackend(Backend):
 
     @staticmethod
     def enter() -> None:
-        """Check the requirements, and move into new namespaces (`namespaces.enter`). Raises MissingError."""
+        """Check the host's requirements, and move this process into new namespaces. Raises MissingError."""
         require(_requirements())
         namespaces.enter()
 
     @staticmethod
     def refuse_directory(directory: Path) -> None:
-        with files.explain_write_errors(directory):  # the working directory may be gone
+        with files.explain_write_errors(directory):  # the current directory may have been deleted
             why = _why_unseen(directory)
         if why:
             raise UsageError(f"{why}: choose a directory elsewhere")
@@ -73,7 +73,7 @@ class LocalBackend(Backend):
 
 
 class LocalCluster(BridgeShaper):
-    """Machines in namespaces, on one bridge with the clients (`harness.api.machine.Cluster` and `Switch`).
+    """A cluster of local machines, which are connected to each other and to the clients by a Linux bridge.
 
     Call `LocalBackend.enter()` first. With root, each machine has an ext4 file system and can lose power. Without
     root, the disks are plain directories, and `missing` lists the capabilities that are therefore unavailable. A
@@ -111,7 +111,6 @@ class LocalCluster(BridgeShaper):
             self.machines[name] = LocalMachine(name, config, disk, self)
 
     async def up(self) -> None:
-        """Start all machines in parallel; five take about 0.2 s. Raises MissingError or NodeError."""
         versions, machines = network.ip_versions(), self.machines.values()
         if self._ip not in versions:
             raise MissingError("this kernel has IPv6 switched off (ipv6.disable): use ip: 4, or enable IPv6")
@@ -144,7 +143,6 @@ class LocalCluster(BridgeShaper):
 
 
 def _requirements() -> Iterator[Check]:
-    """Check the requirements that can be verified without starting a machine."""
     for program in (*_NEEDED, "mkfs.ext4"):
         yield _check_place(program, partial(find, program), needed=program in _NEEDED)
     yield _check_place("TMPDIR", temporary_directory)

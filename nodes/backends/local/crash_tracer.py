@@ -2,14 +2,12 @@
 
     python -I -S crash_tracer.py POINT COUNT NODES CLIENTS PID...
 
-NODES and CLIENTS are comma-separated addresses. The tracer attaches to all threads, prints `attached`, and
+NODES and CLIENTS are comma-separated IP addresses. The tracer attaches to all threads, prints `attached`, and
 inspects every system call. When the threads reach POINT for the COUNTth time, the tracer prints `frozen` and
-keeps every thread from entering or leaving a system call. The point `flushed` is reached after a flush has
-completed but before its system call returns. If the tracer exits for any reason, the remaining processes
-continue.
+keeps every thread from entering or leaving a system call. If the tracer exits, the processes continue.
 
-The caller kills the processes. If the tracer killed them, their connections would be closed, which must not happen
-in a power cut. The tracer is a separate program because one thread must do all the tracing and nothing else.
+Killing the processes is left to the caller, which may want to simulate a power cut: a plain kill would close their
+connections. The tracer is a separate program because one thread must do all the tracing and nothing else.
 """
 
 import ctypes
@@ -39,8 +37,8 @@ _CALLS = {
     "x86_64": {_WRITES: (1, 18, 20, 44, 46, 296, 307, 328), _FLUSHES: (74, 75, 277)},
     "aarch64": {_WRITES: (64, 68, 66, 206, 211, 70, 269, 287), _FLUSHES: (82, 83, 84)},
 }
-"""The numbers of write, pwrite64, writev, sendto, sendmsg, pwritev, sendmmsg and pwritev2; of fsync, fdatasync
-and sync_file_range."""
+"""System call numbers. The writes are write, pwrite64, writev, sendto, sendmsg, pwritev, sendmmsg and pwritev2.
+The flushes are fsync, fdatasync and sync_file_range."""
 
 
 class _Info(ctypes.Structure):
@@ -116,7 +114,6 @@ class CrashTracer:
                 _ptrace(_SYSCALL, thread, 0, 0 if event else number)
 
     def _is_crash_point(self, thread: int) -> bool:
-        """Count the system call at which a thread has stopped, and return whether it is the crash point."""
         info = _Info()
         size = ctypes.sizeof(info)
         if not _ptrace(_GET_SYSCALL_INFO, thread, size, ctypes.addressof(info)):
@@ -132,7 +129,7 @@ class CrashTracer:
         return self._remaining == 0
 
     def _step(self, thread: int, info: _Info) -> str | None:
-        """Return the step that a system call begins, or None."""
+        """Return the name of the crash point that a thread reaches by entering this system call, or None."""
         kind = self._kind_of.get(info.number)
         if kind == _FLUSHES:
             return "flush"
@@ -144,10 +141,10 @@ class CrashTracer:
                 return "write"
             return self._peer(thread, inode) if stat.S_ISSOCK(mode) else None
         except OSError:
-            return None  # closed by another thread meanwhile
+            return None  # another thread has closed the descriptor
 
     def _peer(self, thread: int, inode: int) -> str | None:
-        """Return `send` for a socket that leads to a node, and `reply` for one that leads to a client."""
+        """Return `send` if the socket is connected to a node, and `reply` if it is connected to a client."""
         for table in ("tcp", "tcp6"):
             with Path(f"/proc/{thread}/net/{table}").open() as lines:
                 for line in lines:

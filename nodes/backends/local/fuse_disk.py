@@ -1,8 +1,8 @@
 """The disk of a local machine in a run with disk faults: ext4 on a loop device that is backed by a FUSE file.
 
-`nodes.backends.local.fuse_server` serves that file from the disk image. The server runs outside the machine and
-never opens a file on the machine, so it can always exit when the harness exits. The kernel then fails all requests
-to the FUSE file, and the file system on the loop device can be unmounted.
+A separate process, `fuse_server`, serves that file from the disk image and injects the faults. It never opens a
+file on the machine, so a hung disk cannot keep it from exiting with the harness. Once it has exited, the kernel
+fails all requests to the FUSE file, and the file system on the loop device can be unmounted.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from nodes.backends.local.fuse_image import STALLED
 
 
 class FuseDisk(Ext4Disk):
-    """An `Ext4Disk` that supports faults (also `WatchingDisk`, `StallingDisk`). `format` starts its server."""
+    """An `Ext4Disk` that supports faults. The first call of `format` starts the FUSE server."""
 
     def __init__(self, directory: Path, size_mb: int, draws: Draws) -> None:
         super().__init__(directory, size_mb, draws)
@@ -38,7 +38,6 @@ class FuseDisk(Ext4Disk):
         self._asking = threading.Lock()
 
     def format(self) -> None:
-        """Make a blank image, and let the server open it."""
         super().format()
         if self._server is None:
             self._backing.touch()
@@ -50,29 +49,31 @@ class FuseDisk(Ext4Disk):
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
-                    env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},  # or mfusepy prefers libfuse 2
+                    env={
+                        **os.environ,
+                        "FUSE_LIBRARY_PATH": _libfuse(),
+                    },  # mfusepy would otherwise load libfuse 2
                     start_new_session=True,
                 )
         journal = mapper.journal(str(self.image))
         self._ask("load", str(self.image), journal.start * mapper.SECTOR, journal.length * mapper.SECTOR)
 
     def watch(self, init: int) -> None:
-        """Make the server count the system calls of the machine's processes."""
+        """Make the FUSE server count the system calls on the machine whose first process is `init`."""
         self._ask("watch", init)
 
     def stall(self) -> str:
-        """Stall all flushes. A loop device handles one request at a time, so others wait behind a flush."""
+        """Stall all flushes, and return a description of the side effects for the user."""
         self._ask("begin", STALLED, STALLED, 0)
         return (
             "While a flush is stalled on a local disk, direct writes wait too, and buffered writes may wait"
         )
 
     def release(self) -> None:
-        """Let the flushes finish."""
         self._ask("end", STALLED)
 
     def lose_power(self, root: Path) -> None:
-        """End the faults first, because the shutdown of ext4 would wait for a slow flush."""
+        """End the faults before cutting the power, because shutting down ext4 would wait for a slow flush."""
         stalled = self._ask("lose_power")
         super().lose_power(root)
         if stalled:
@@ -83,7 +84,7 @@ class FuseDisk(Ext4Disk):
         return await asyncio.to_thread(self._ask, method, *arguments)
 
     def close(self) -> None:
-        """End the server. The machine must be off. Idempotent."""
+        """Stop the FUSE server. The machine must be off. Idempotent."""
         if self._server is not None:
             with self._server as server:
                 server.kill()
@@ -92,7 +93,7 @@ class FuseDisk(Ext4Disk):
                 kernel.unmount(str(self._backing))
 
     def _settle(self) -> None:
-        # The kernel never writes a page again after an error, so no part of such a page can survive.
+        # The kernel does not retry a page whose write failed, so no part of that page may survive the power cut.
         refused = set(self._ask("settle"))
         self._surviving_writes = [
             each for each in self._surviving_writes if each.physical // BLOCK * BLOCK not in refused
@@ -122,7 +123,6 @@ def why_no_fuse() -> str | None:
 
 
 def _libfuse() -> str:
-    """Return the name under which libfuse 3 loads, or an empty string."""
     for name in ("libfuse3.so.3", "libfuse3.so.4"):
         with suppress(OSError):
             ctypes.CDLL(name)

@@ -1,12 +1,11 @@
-"""Injects disk faults into an ext4 image: slow flushes, stalled flushes, flush errors and lying flushes.
+"""Injects disk faults into an ext4 image: slow, stalled, failing and lying flushes.
 
-Every write goes to the image immediately, and the blocks that it overwrites are kept until the next real flush. If
-the power is cut while flushes are slow, stalled or lying, or while a volatile write cache is emulated, the
-overwritten blocks are restored.
+A lying flush succeeds but makes nothing durable. Every write goes to the image immediately, and the old content of
+its blocks is kept until the next real flush. The old content is restored if the power is cut while flushes are
+slow, stalled or lying, or while a volatile write cache is emulated.
 
 `CallCounter` provides the evidence that a fault took effect. It counts the flushes and failed system calls of a
-machine's processes at kernel tracepoints (perf_event_open(2)). The counters never stop a process. Unlike those of
-`nodes.agent.injectors.flush_errors`, they change no global state of the kernel, so concurrent runs can use them.
+machine's processes at kernel tracepoints (perf_event_open(2)), which does not interfere with concurrent runs.
 """
 
 import ctypes
@@ -30,12 +29,13 @@ _ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", 
 STALLED = "stalled"
 
 _FULL_BLOCKS_ONLY_S = 1.0
-"""For this long, a flush error only fails a write that fills its block. A database rewrites a partly filled block
-with its next log entry, which would repair the damage."""
+"""For this long after a flush error is injected, only a write that reaches the end of its block is made to fail.
+A database rewrites a partly filled block with its next log entry, which would repair the damage."""
 _DIRECT_S = 1.2
-"""If no buffered write has failed by this time, a flush error may instead fail a flush of direct writes."""
+"""If no buffered write has failed after this long, the flush of an O_DIRECT file may be made to fail instead."""
 _ANY_DIRECT_S = 1.7
-"""Until this time, such a flush must fill a block and must not commit the journal, or ext4 turns read-only."""
+"""Until this time, an O_DIRECT flush is made to fail only if it covers the end of a block and does not commit
+ext4's journal. A failed commit would make the file system read-only."""
 _TAIL_BYTES = 16
 
 
@@ -58,14 +58,13 @@ class FaultyImage:
         self._refused: set[int] = set()
         self._refusals = 0
         self._repair: tuple[int, bytes, int] | None = None
-        """The offset and leading bytes of a filled block whose write failed, and the number of the next flush."""
+        """The offset and leading bytes of a block whose rewrite must fail, and the number of the next flush."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
     # Called by the harness
 
     def load(self, path: str, journal_start: int, journal_length: int) -> None:
-        """Open a new image."""
         if self._image >= 0:
             os.close(self._image)
         self._image = os.open(path, os.O_RDWR)
@@ -74,7 +73,7 @@ class FaultyImage:
 
     def watch(self, init: int) -> None:
         """Start counting the system calls of a machine that has just booted and has no faults yet."""
-        # Opened first, because the kernel takes long to remove the last counter of a tracepoint.
+        # Open the new counter before closing the old one, because removing a tracepoint's last counter is slow.
         old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
         if old is not None:
             old.close()
@@ -131,7 +130,7 @@ class FaultyImage:
         return stalled
 
     def settle(self) -> list[int]:
-        """Undo the writes that were not durable, after the unmount. Return the blocks whose last write failed."""
+        """Undo the writes that were not durable, and return the blocks whose last write failed. Unmount first."""
         self.lose_power()
         for offset, block in self._replaced.items():
             os.pwrite(self._image, block, offset)
@@ -142,11 +141,9 @@ class FaultyImage:
     # Called for the loop device
 
     def read(self, size: int, offset: int) -> bytes:
-        """Read from the disk."""
         return os.pread(self._image, size, offset)
 
     def write(self, data: bytes, offset: int) -> int:
-        """Write to the disk; raises OSError."""
         blocks = range(offset - offset % BLOCK, offset + len(data), BLOCK)
         if self._must_fail(data[:BLOCK], offset):
             self._refuse(blocks)
@@ -155,7 +152,7 @@ class FaultyImage:
         return os.pwrite(self._image, data, offset)
 
     def flush(self) -> None:
-        """Make all writes durable; raises OSError. The image file is not flushed, as the host keeps running."""
+        """Mark all writes as durable; raises OSError. The image file needs no fsync, as the host keeps running."""
         # ext4 flushes a second time after writing a transaction's commit block. That flush is not delayed.
         if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
             begun = time.monotonic()
@@ -171,7 +168,7 @@ class FaultyImage:
             self._replaced.clear()
 
     def _count(self) -> None:
-        """Attribute the latest system calls to the active faults. A flush error ends once a call has failed."""
+        """Attribute new system calls to the active faults. A flush error ends once a process has received EIO."""
         before, now = self._calls, self._counter.read() if self._counter else Calls()
         self._calls = now
         for fault in {fault for fault, _ in self._active.values()} - {_ERROR}:
@@ -189,7 +186,7 @@ class FaultyImage:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def _lost_by_flush(self) -> list[int] | None:
-        """Return the blocks of direct writes that this flush loses, or None if it succeeds.
+        """Return the blocks of O_DIRECT writes that this flush must lose, or None if the flush succeeds.
 
         Only the file that is being flushed loses blocks, because no process would get an error for another file.
         """
@@ -198,7 +195,7 @@ class FaultyImage:
         if self._armed_at is None or not (flushing := self._calls.begun - self._calls.ended):
             return None
         if self._flush_failed:
-            return []  # no process has seen the error yet, so the flush that failed may have been ext4's own
+            return []  # fail again: no process has seen the error, so ext4 itself may have issued the failed flush
         waited_s = time.monotonic() - self._armed_at
         if waited_s < _DIRECT_S or flushing > 1 or (inode := procfs.direct_flush(self._init)) is None:
             return None
@@ -214,8 +211,9 @@ class FaultyImage:
     def _must_fail(self, block: bytes, offset: int) -> bool:
         """Return whether a write that begins with `block` must fail because of a flush error.
 
-        The kernel's background writes succeed while no process is flushing, because no process would get the
-        error. If a block grew during the failed flush, the next flush rewrites it, and that write must fail too.
+        Writes fail only while a process is flushing, because otherwise nobody would get the error. If a process
+        appended to a block during the failed flush, the next flush rewrites the block. That write must fail too,
+        or it would repair the damage.
         """
         if self._armed_at is not None or self._repair:
             self._count()
@@ -231,11 +229,7 @@ class FaultyImage:
         return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:
-        """Return whether a block is file data, as opposed to the zeros of a probe or ext4's metadata.
-
-        Metadata is the superblock, the journal, and any block of which the journal has a copy. Losing such a block
-        would make the file system read-only.
-        """
+        """Return False for ext4's metadata, whose loss would make the file system read-only, and for all zeros."""
         if offset < BLOCK or offset in self._journal or not any(block):
             return False
         return all(self.read(BLOCK, at) != block for at in self._journal)
@@ -250,7 +244,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Calls(NamedTuple):
-    """Counts of the ext4 flushes that have ended and begun, and of the calls that failed with EIO and ENOSPC."""
+    """Counts of ended and begun ext4 flushes, and of system calls that failed with EIO or with ENOSPC."""
 
     ended: int = 0
     begun: int = 0
@@ -273,11 +267,9 @@ class CallCounter:
         self._counters = [_open(event, condition, pid) for event, condition in _EVENTS]
 
     def read(self) -> Calls:
-        """Return the counts so far."""
         return Calls(*(struct.unpack("Q", os.read(fd, 8))[0] for fd in self._counters))
 
     def close(self) -> None:
-        """Stop counting."""
         for fd in self._counters:
             os.close(fd)
 

@@ -2,7 +2,7 @@
 
 `python -m nodes.backends.local.fuse_server FILE` mounts the image on FILE. Each line of standard input is a JSON
 list with a method name of `FaultyImage` and its arguments. The reply is a line with the result. The first reply is
-sent after the mount is complete. The server exits when its input closes or the harness exits.
+sent after the mount is complete. The server exits when its input closes or its parent, the harness, exits.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from nodes.backends.local.fuse_image import FaultyImage
 
 
 class ImageFile:
-    """The FUSE operations, as mfusepy calls them, of a file system that consists of one file."""
+    """The FUSE operations of a file system that consists of one file. mfusepy calls these methods."""
 
     use_ns = True
 
@@ -29,25 +29,20 @@ class ImageFile:
         self._image = FaultyImage()
 
     def init(self, path: str) -> None:
-        """Begin to answer the harness."""
         threading.Thread(target=self._answer, daemon=True).start()
 
     def getattr(self, path: str, handle: int | None = None) -> dict[str, int]:
-        """Describe the file."""
         return {"st_mode": stat.S_IFREG | 0o600, "st_nlink": 1, "st_size": self._image.size}
 
     def read(self, path: str, size: int, offset: int, handle: int) -> bytes:
-        """Read from the disk."""
         with self._image.lock:
             return self._image.read(size, offset)
 
     def write(self, path: str, data: bytes, offset: int, handle: int) -> int:
-        """Write to the disk."""
         with self._image.lock:
             return self._image.write(data, offset)
 
     def fsync(self, path: str, datasync: int, handle: int) -> None:
-        """Flush the disk."""
         with self._image.lock:
             self._image.flush()
 
@@ -67,8 +62,8 @@ class ImageFile:
 def _end_with(parent: int) -> None:
     """Exit once the parent's main thread has exited.
 
-    Waiting for EOF is not enough. A killed harness keeps this process's input open while one of its threads waits
-    for a slow flush, and that flush ends only when this process exits.
+    Waiting for EOF on standard input could deadlock. A killed parent does not close the pipe while one of its
+    threads is blocked in a flush, and that flush may be waiting for this server.
     """
     with contextlib.suppress(OSError):
         while Path(f"/proc/{parent}/stat").read_bytes().rpartition(b") ")[2][:1] != b"Z":

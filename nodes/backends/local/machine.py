@@ -1,4 +1,4 @@
-"""A machine of the backend `local`. It adds crash points and disk faults to `AgentMachine`."""
+"""A machine of the backend `local`. It can inject disk faults, and crash its processes at a chosen system call."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping
@@ -24,7 +24,7 @@ from nodes.backends.process_output import ProcessTable
 _NAMESPACES = ("--net", "--uts")
 _MOUNTS = ("mount -t tmpfs -o mode=755 tmpfs /run",)
 _ATTACH_S = 20.0
-"""How long the tracer may take to attach. A process may be in the middle of a flush."""
+"""How long the ptrace helper may take to attach. It must wait for any process that is in the middle of a flush."""
 
 
 class LocalMachine(AgentMachine):
@@ -77,19 +77,18 @@ class LocalMachine(AgentMachine):
         return not await self._disk.ask("amounts", fault)
 
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
-        """Count failed system calls for a flush error or a full disk, and affected flushes for other faults."""
         effect_counts = await self._disk.ask("effect_counts")
         return {fault: effect_counts.get(fault, 0) for fault in DiskFault}
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Count the writes that a flush error has failed. For other faults, return how often they took effect."""
+        """For FLUSH_ERROR, count the failed writes and flushes. For other faults, count the affected calls."""
         if fault is DiskFault.FLUSH_ERROR:
             return int(await self._disk.ask("refusals"))
         return (await self.disk_fault_counts())[fault]
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
-        # Probes run one at a time, because a probe that deletes its file frees space on a full disk.
+        # A probe writes and deletes a file. Probes must not overlap, as the deletion frees space on a full disk.
         async with self._without_stalls(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
@@ -107,7 +106,7 @@ class LocalMachine(AgentMachine):
         return "ext4 has replayed its journal"
 
     async def _fill(self) -> None:
-        """Resize the filler file to leave the least free space that any active `full` fault requests."""
+        """Resize the file that fills the disk. If several `full` faults are active, the strictest one applies."""
         async with self._without_stalls(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:

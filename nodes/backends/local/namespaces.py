@@ -4,7 +4,7 @@ After `enter` there are three processes:
 
     supervisor  the process that the user started: forwards signals, and exits with the harness's status
     └─ init     PID 1 of a new PID namespace: forwards signals, reaps orphans, ends when the harness ends
-       └─ harness   continues the caller of `enter`
+       └─ harness   returns from `enter` and runs the rest of the program
 
 The kernel kills all processes in a PID namespace when its PID 1 exits. Killing any of these three processes
 therefore ends the whole run. Mounts, network devices, firewall rules and loop devices disappear with the
@@ -59,7 +59,7 @@ def enter() -> None:
     forwarded = [number for number in _FORWARDED if signal.getsignal(number) is not signal.SIG_IGN]
     sys.stdout.flush()
     sys.stderr.flush()
-    # Blocked from here on, so that no signal is lost before the child exists.
+    # Block the signals now, so that none is lost before there is a child to forward it to.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, [*forwarded, signal.SIGCHLD])
     fix = _FOR_ROOT if os.geteuid() == 0 else _FOR_OTHERS
     try:
@@ -75,7 +75,7 @@ def enter() -> None:
 
 
 def _become_supervisor(forwarded: list[signal.Signals]) -> None:
-    """Return only in the harness; raises MissingError in the original process."""
+    """Fork the init process and supervise it. This function returns only in the harness process."""
     _leave_host()
     alive_r, alive_w = os.pipe()
     error_r, error_w = os.pipe()
@@ -102,10 +102,10 @@ def _become_supervisor(forwarded: list[signal.Signals]) -> None:
 
 
 def _become_init(forwarded: list[signal.Signals], alive_r: int, error_w: int, killed_w: int) -> None:
-    """Return only in the harness."""
+    """Fork the harness process and supervise it. This function returns only in the harness process."""
     try:
         kernel.die_with_parent()
-        if select.select([alive_r], [], [], 0)[0]:  # end of file: the parent died before the prctl
+        if select.select([alive_r], [], [], 0)[0]:  # end of file: the parent exited before die_with_parent()
             os._exit(1)
         os.close(alive_r)
         os.setsid()
@@ -143,7 +143,7 @@ def _leave_host() -> None:
 
 
 def _supervise(child: int, forwarded: list[signal.Signals]) -> int:
-    """Forward signals to `child`, reap all orphans, and return the child's status (negative: the signal)."""
+    """Forward signals to `child`, reap orphans, and return the child's exit status (-N if signal N killed it)."""
     while True:
         received = signal.sigwait([*forwarded, signal.SIGCHLD])
         if received != signal.SIGCHLD:

@@ -6,10 +6,10 @@ addresses, which stay the same across reboots.
 
 Every frame goes through one nftables table of the family `bridge`, so IPv4, IPv6 and ARP are all blocked. Unicast
 frames are matched by source and destination address, and are counted for each link as evidence that the partition
-affected real traffic. The harness's probes, broadcasts and multicasts are dropped by rules that do not count.
+affected real traffic. Broadcasts, multicasts and the harness's reachability probes are dropped but not counted.
 
-Neighbor entries are static. With ARP, a partition would soon drop only ARP broadcasts, which cannot be attributed
-to a link. After the heal, the kernel would also wait before resolving the address again.
+Neighbor entries are static. If ARP entries could expire during a partition, the machines would send only ARP
+broadcasts, which are not counted. After the heal, the kernel would also wait before resolving an address again.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ MAX_MACHINES = _CLIENTS_INDEX - 1
 
 
 class BridgePort(Struct, frozen=True, kw_only=True):
-    """The addresses of a machine or of the clients. `interface` is the name on the bridge's side."""
+    """The addresses of a machine or of the clients. `interface` names their network device on the bridge."""
 
     name: str
     interface: str
@@ -49,15 +49,11 @@ class BridgePort(Struct, frozen=True, kw_only=True):
     ipv6: str
 
     def address(self, ip: int) -> str:
-        """Return the address of version 4 or 6."""
         return self.ipv4 if ip == 4 else self.ipv6
 
 
 class BridgeCable:
-    """A veth pair between the bridge and one machine (`nodes.agent.linux.hardware.Cable`).
-
-    Each boot gets a new pair. `on_new_pair` runs before the machine can send through it.
-    """
+    """The veth pair of one machine. Each boot creates a new pair, and calls `on_new_pair` before using it."""
 
     def __init__(
         self, port: BridgePort, everyone: Collection[BridgePort], on_new_pair: Callable[[], Awaitable[None]]
@@ -78,7 +74,6 @@ class BridgeCable:
         await wait_until_open(boot.name, partial(self._is_open, boot))
 
     async def pull(self) -> None:
-        """Take the bridge's end down."""
         if _exists(self._port.interface):
             kernel.set_link(self._port.interface, up=False)
 
@@ -211,7 +206,7 @@ table bridge acked {{
 
 
 class BridgeSwitch(KeyedSwitch):
-    """A `harness.api.capabilities.Switch` whose changes are atomic."""
+    """Injects partitions with nftables. Each change to the set of blocked links is atomic."""
 
     def __init__(self, ports: Mapping[str, BridgePort]) -> None:
         super().__init__(ports)

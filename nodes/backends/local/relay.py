@@ -1,8 +1,8 @@
 """A process that delays, drops and queues Ethernet frames, to inject packet faults between local machines.
 
-The module `shaper` starts it. The relay reads frames from a packet socket, applies the same link model as the
-simulator, and writes the frames back. A packet socket needs neither netem nor /dev/net/tun, so the relay also
-works for an ordinary user.
+The module `shaper` starts it. The relay reads frames from a packet socket, applies the faults as modeled by
+`PacketNetwork`, and writes the frames back. A packet socket needs neither netem nor /dev/net/tun, so the relay
+also works without root.
 
 Standard input carries pickles: first the arguments of `Relay`, and then calls of `PacketNetwork` methods. The
 relay answers each on standard output, and exits when its input closes.
@@ -54,7 +54,7 @@ class Relay:
     def serve(self) -> None:
         """Relay frames and answer calls. Raises EOFError when the input ends."""
         while True:
-            # select takes microseconds. poll and epoll, and so asyncio, round up to a millisecond.
+            # select has microsecond resolution. asyncio uses epoll, which rounds timeouts up to a millisecond.
             wait_s = max(0, self._waiting[0][0] - time.monotonic_ns()) / 1e9 if self._waiting else None
             ready, _, _ = select.select([self._socket, sys.stdin], [], [], wait_s)
             if self._socket in ready:
@@ -92,7 +92,7 @@ class Relay:
         _reply(result)
 
     def _release_healed(self) -> None:
-        """Deliver the frames of healed links now. A throttled link may be minutes behind."""
+        """Deliver the queued frames of healed links at once. Throttling may have built up minutes of backlog."""
         waiting, self._waiting = sorted(self._waiting), []
         for at_ns, order, link, data, probe in waiting:
             if link.shapes:
@@ -117,7 +117,7 @@ def _is_probe(frame: bytes) -> bool:
 
 if __name__ == "__main__":
     relay = Relay(*pickle.load(sys.stdin.buffer))
-    with suppress(PermissionError):  # with this priority, busy servers do not add to the delays
+    with suppress(PermissionError):  # real-time priority keeps busy servers from delaying the relay
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     _reply(None)
     with suppress(EOFError):

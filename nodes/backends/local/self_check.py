@@ -1,6 +1,6 @@
 """A program that tests whether this host can run local machines, and prints the results as JSON.
 
-It is a separate program, because the test enters new namespaces and the caller must stay where it is.
+It is a separate program because the test enters new Linux namespaces, which must not affect the caller.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ def _disk_faults(cluster: LocalCluster) -> Check:
 
 
 def main(directory: Path) -> None:
-    """Write the findings to standard output."""
+    """Run the checks, and write their results to standard output."""
     try:
         LocalBackend.enter()
     except MissingError as error:

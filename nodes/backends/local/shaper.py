@@ -1,10 +1,8 @@
-"""Injects packet faults and clogs between local machines, by diverting the affected links through `relay`.
+"""Injects packet faults between local machines, by diverting the affected links through the program `relay`.
 
 The relay process is attached to an extra port of the bridge. An nftables rule on the sender's interface forwards
 each frame to that port before the bridge sees the frame. When the relay sends the frame back, partitions apply to
-it as usual. Broadcasts and multicasts are not diverted.
-
-The relay is started for the first fault. Links without a fault never go through it.
+it as usual. Broadcasts, multicasts and links without a fault are not diverted.
 """
 
 import asyncio
@@ -46,7 +44,7 @@ table bridge relay {{
 
 
 class BridgeShaper(BridgeSwitch):
-    """A switch that is also a `harness.api.capabilities.TrafficShaper` and `Cloggable`."""
+    """A switch that can also shape links (delay, drop or throttle packets) and clog them (queue all packets)."""
 
     def __init__(self, ports: Mapping[str, BridgePort], seed: int) -> None:
         super().__init__(ports)
@@ -56,7 +54,7 @@ class BridgeShaper(BridgeSwitch):
         self._diverted = frozenset[Link]()
 
     def cable(self, name: str) -> BridgeCable:
-        """Return the `Cable` of a machine. Faults on the machine's links stay active across reboots."""
+        """Return the veth pair of a machine. Faults on the machine's links stay active across reboots."""
         return BridgeCable(self.ports[name], self.ports.values(), self._renew_rules)
 
     async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
@@ -130,7 +128,6 @@ class BridgeShaper(BridgeSwitch):
                 await self._divert(self._diverted)
 
     async def _divert(self, links: frozenset[Link]) -> None:
-        """Send exactly these links through the relay."""
         self._diverted = links
         interfaces = socket.if_nameindex()
         present = {name for _, name in interfaces}

@@ -1,1 +1,1 @@
-"""The backend `sim`, which runs the reference store's real code on simulated machines in virtual time."""
+"""The backend `sim`, which runs Acked's own database (`nodes.reference`) on simulated machines in virtual time."""

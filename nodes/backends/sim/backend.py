@@ -19,7 +19,7 @@ _BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
 
 class SimulatedTime:
-    """The loop's virtual time as a `harness.history.history.Time`."""
+    """Provides the event loop's virtual time for the timestamps in a history."""
 
     def __init__(self, loop: VirtualLoop) -> None:
         self.monotonic_ns = loop.time_ns

@@ -17,21 +17,18 @@ from harness.api.capabilities import DiskFault
 from nodes.backends.sim.disk_files import Choices, Directory, DirectoryTree, File, Ranges, failure
 
 DurabilityWatcher = Callable[[str, Ranges], None]
-"""Called with a path and the byte ranges that a flush made durable. A file is first reported, as one range,
-when its name becomes durable. An empty list means that the name was durably removed."""
+"""Called with a path and the byte ranges that a flush made durable. When a file's name becomes durable, its whole
+durable content is reported as one range. An empty list means that the name was durably removed."""
 
 
 Step = Callable[[str, Path | None], None]
-"""Called with the method's name and the path before each call that changes the disk. An exception aborts the
-call, as if the process had crashed there."""
+"""A hook that runs before each `DiskView` method that changes the disk. It receives the method's name and the
+path. An exception aborts the method, as if the process had crashed there."""
 
 
 @dataclass(slots=True, kw_only=True)
 class DiskFaultState:
-    """The active faults of a disk, and their counters. The fields may change at any time.
-
-    `sync_error` stays set until a flush has failed, and then resets itself.
-    """
+    """The active faults of a disk, and their counters. The fields may change at any time."""
 
     lying: bool = False
     """Flushes succeed but make nothing durable. The first flush after the fault also writes the skipped data."""
@@ -42,13 +39,12 @@ class DiskFaultState:
     capacity_bytes: int | None = None
     """The limit for the total size of all files. A call that exceeds it raises ENOSPC and changes nothing."""
     effect_counts: Counter[DiskFault] = field(default_factory=Counter)
-    """How often each fault has taken effect."""
     writes: int = 0
     flushes: int = 0
 
 
 class SimulatedDisk:
-    """A disk that starts blank. Each disk needs its own `choices`, because all disks use the same stream names."""
+    """A disk that starts blank. `choices` is its source of randomness, and must not be shared with other disks."""
 
     def __init__(self, choices: Choices) -> None:
         self._choices = choices
@@ -59,8 +55,6 @@ class SimulatedDisk:
         self._views: dict[str, list[DiskView]] = {}
         self.watcher: DurabilityWatcher | None = None
         self._descriptors = 2
-
-    # Processes
 
     def view(self, owner: str, *, step: Step | None = None) -> "DiskView":
         """Return a view for the process `owner`, valid until `release`."""
@@ -73,8 +67,6 @@ class SimulatedDisk:
         for view in self._views.pop(owner, ()):
             view.release()
 
-    # Power and replacement
-
     def power_cut(self) -> None:
         """Release all views, and lose a random part of the unflushed changes."""
         self._release_all()
@@ -86,13 +78,11 @@ class SimulatedDisk:
         self.used_bytes = sum(file.size for file in self._all_files())
 
     def wipe(self) -> None:
-        """Replace the disk with a blank one that has a new `identity`. The faults and the watcher stay."""
+        """Replace the disk with a blank one that has a new `identity`. The faults and the watcher are kept."""
         self._release_all()
         self.names = DirectoryTree()
         self.used_bytes = 0
         self.identity = self._new_identity()
-
-    # For the machine and the harness
 
     def write_file(self, path: Path, data: bytes) -> None:
         """Durably create a file and its directories. This also flushes all other directory changes."""
@@ -113,8 +103,6 @@ class SimulatedDisk:
             for path, node in sorted(self.names.visible.items())
         }
 
-    # Durable content
-
     def durable_bytes(self, path: Path) -> bytes | None:
         """Return the content that no power cut can destroy, or None if no file durably has this name."""
         node = self.names.durable.get(str(path))
@@ -130,19 +118,17 @@ class SimulatedDisk:
         return [Path(path) for path, node in sorted(self.names.durable.items()) if isinstance(node, File)]
 
     def rot(self, path: Path) -> int | None:
-        """Flip a durable bit of a file; see `File.rot`."""
         return self.names.existing(path).rot(self._choices)
 
-    # For views
+    # Called by `DiskView`
 
     def opened(self, file: File) -> int:
-        """Return a new descriptor."""
+        """Record that a file was opened, and return a new descriptor."""
         file.opened += 1
         self._descriptors += 1
         return self._descriptors
 
     def closed(self, file: File, descriptor: int) -> None:
-        """Drop a descriptor and its lock."""
         file.opened -= 1
         if file.locked_by == descriptor:
             file.locked_by = None
@@ -154,7 +140,6 @@ class SimulatedDisk:
             self.used_bytes -= file.size
 
     def reserve(self, size: int) -> None:
-        """Claim space. Raises OSError (ENOSPC) if the disk is full."""
         capacity = self.faults.capacity_bytes
         if capacity is not None and self.used_bytes + size > capacity:
             self.faults.effect_counts[DiskFault.FULL] += 1
@@ -213,25 +198,20 @@ class SimulatedDisk:
 
 
 class RunningFlush(Struct, frozen=True):
-    """A flush that covers the first `upto` changes of a file."""
+    """A flush in progress. It covers the first `upto` changes that were ever made to the file."""
 
     file: File
     upto: int
 
 
 class DiskView:
-    """Implements the reference store's `Files` for one process. After `release`, calls fail with EBADF.
-
-    The exception is `close`, which then does nothing.
-    """
+    """One process's access to the disk. After `release`, `close` does nothing and other calls fail with EBADF."""
 
     def __init__(self, disk: SimulatedDisk, step: Step | None) -> None:
         self._disk = disk
         self._step = step
         self._files: dict[int, File] = {}
         self._alive = True
-
-    # Descriptors
 
     def open(self, path: Path, *, create: bool = False, truncate: bool = False) -> int:
         self._begin("open", path, quiet=not (create or truncate))
@@ -257,8 +237,6 @@ class DiskView:
         file.locked_by = descriptor = self._descriptor(file)
         return descriptor
 
-    # Content
-
     def read(self, descriptor: int, size: int, offset: int) -> bytes:
         return self._file(descriptor).read(size, offset)
 
@@ -281,8 +259,6 @@ class DiskView:
             self._disk.reserve(size - file.size)
             file.allocate(size)
 
-    # Flushes
-
     def sync(self, descriptor: int) -> None:
         self._sync("sync", descriptor)
 
@@ -300,12 +276,10 @@ class DiskView:
         return RunningFlush(file, file.base + len(file.unflushed))
 
     def end_sync(self, flush: RunningFlush) -> None:
-        """Complete a flush, unless another flush or a power cut came first. Raises OSError if it fails."""
+        """Complete a flush, unless its changes were already flushed or lost. Raises OSError if it fails."""
         count = flush.upto - flush.file.base
         if count > 0:
             self._disk.flush(flush.file, count)
-
-    # Names
 
     def rename(self, old: Path, new: Path) -> None:
         self._begin("rename", old)

@@ -1,4 +1,4 @@
-"""Injects faults into a simulated disk. Faults have keys, so that they can overlap and end independently."""
+"""Injects faults into a simulated disk. Each injection is identified by a key, so that injections can overlap."""
 
 import errno
 from collections import Counter
@@ -28,7 +28,6 @@ class DiskFaultInjector:
         self._probes = 0
 
     def begin(self, key: str, fault: DiskFault, amount: int) -> None:
-        """Inject a fault under `key`."""
         if fault is DiskFault.FULL:
             amount += self._disk.used_bytes
         self._active[key] = fault, amount
@@ -38,7 +37,7 @@ class DiskFaultInjector:
             self._set_lasting()
 
     def end(self, key: str) -> bool:
-        """End the fault of `key`. Return False if another key keeps the same fault active."""
+        """End one injection. Return False if another injection of the same fault is still active."""
         if key not in self._active:
             return True
         (fault, _), faults = self._active.pop(key), self._disk.faults
@@ -56,16 +55,15 @@ class DiskFaultInjector:
         return sum(self._rot() for _ in range(bits))
 
     def effect_counts(self) -> Mapping[DiskFault, int]:
-        """Return how often each fault has taken effect."""
         return {fault: self._disk.faults.effect_counts[fault] for fault in DiskFault}
 
     def use(self, fault: DiskFault) -> int:
-        """Return how many flushes or writes `fault` could have affected."""
+        """Return the disk's total number of flushes if `fault` affects flushes, and of writes otherwise."""
         faults = self._disk.faults
         return faults.flushes if fault in _OF_FLUSHES else faults.writes
 
     def probe(self) -> DiskProbe:
-        """Write, flush and remove a file; `took_ns` is only the extra time of the flush."""
+        """Test the disk by writing and flushing a file. `took_ns` reports the delay that faults have added."""
         with self._uncounted():
             probe, faults = self._write_probe(), self._disk.faults
             if not probe.full:
@@ -80,7 +78,7 @@ class DiskFaultInjector:
         return [amount for each, amount in self._active.values() if each is fault]
 
     def _set_lasting(self) -> None:
-        """Combine the active faults that last until they are ended."""
+        """Apply the active faults to the disk, except for flush errors, which occur only once."""
         faults = self._disk.faults
         faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
         faults.stall_ns = sum(self._amounts(DiskFault.SLOW))
@@ -101,7 +99,7 @@ class DiskFaultInjector:
         return False
 
     def _write_out(self) -> None:
-        """Make durable everything that lying flushes have skipped."""
+        """Write the data that was left unflushed while the disk only pretended to flush."""
         with self._uncounted():
             for node in list(self._disk.names.visible.values()):
                 if isinstance(node, File) and node.unflushed:
@@ -110,7 +108,7 @@ class DiskFaultInjector:
 
     @contextmanager
     def _uncounted(self) -> Iterator[None]:
-        """Use the disk without changing its counters or triggering a one-time fault."""
+        """Access the disk without changing its counters or triggering a pending flush error."""
         faults = self._disk.faults
         effect_counts, error = Counter(faults.effect_counts), faults.sync_error
         writes, flushes = faults.writes, faults.flushes

@@ -3,9 +3,8 @@
 A `File` has a page cache, durable content, and a list of unflushed changes. A real page cache writes sectors back
 at any time and in any order, so a power cut leaves each sector in any state that it has had since the last flush.
 A write may be lost, kept, torn at a sector boundary, or lost although a later write is kept. Within a sector,
-writes are neither torn nor reordered. The file's length reverts to any length that the file has had since the last
-flush, and a write that extends the file may end at any sector. Trailing zeros that were never written use no
-memory.
+writes are neither torn nor reordered. The file's length reverts to any length that it has had since the last
+flush. A write that extends the file may also be cut short at any sector boundary.
 
 `DirectoryTree` is the directory tree, with a journal of its unflushed changes. A power cut keeps a prefix of the
 journal. Each change is atomic, including a rename. Flushing any directory makes all earlier changes durable, as
@@ -51,30 +50,22 @@ class File:
     base: int = 0
     """How many changes were flushed or lost before those in `unflushed`."""
 
-    # The page cache
-
     def read(self, size: int, offset: int) -> bytes:
-        """Read from the page cache."""
         return _cut_out(self.cached, self.size, offset, offset + size)
 
     def write(self, data: bytes, offset: int) -> None:
-        """Write to the page cache."""
         _apply(self.cached, offset, data)
         self.size = max(self.size, offset + len(data))
         self.unflushed.append((offset, data, self.size))
 
     def allocate(self, size: int) -> None:
-        """Extend the file with zeros."""
         self.size = size
         self.unflushed.append((size, b"", size))
 
     def truncate(self) -> None:
-        """Empty the file."""
         self.cached.clear()
         self.size = 0
         self.unflushed.append((0, None, 0))
-
-    # Flushes
 
     def flush(self, count: int) -> None:
         """Make the first `count` unflushed changes durable."""
@@ -98,13 +89,11 @@ class File:
         return _cut_out(self.durable, self.durable_size, 0, self.durable_size)
 
     def written(self, start: int) -> bytes:
-        """Return the durable content from `start` on, without the zeros that were never written."""
+        """Return the durable content from `start` on, omitting preallocated zeros at the end of the file."""
         return bytes(self.durable[start : self.durable_size])
 
-    # Power cuts
-
     def lose_power(self, choices: Choices) -> None:
-        """Choose a state for the length and for every sector."""
+        """Choose at random which length, and which version of each sector, survives a power cut."""
         if self.unflushed:
             lengths = self._lengths()
             kept = choices.below(f"{self.durable_path} length", len(lengths)) if len(lengths) > 1 else 0
@@ -118,7 +107,7 @@ class File:
         self.path = None if self.durable_path is None else Path(self.durable_path)
 
     def _lengths(self) -> list[int]:
-        """Return the lengths since the last flush, the durable one first."""
+        """Return the lengths that a power cut can leave, starting with the durable length."""
         lengths = {self.durable_size: None}
         size = self.durable_size
         for _, data, after in self.unflushed:
@@ -144,13 +133,10 @@ class File:
             if len(found[start]) > 1:
                 yield start // SECTOR_BYTES, list(found[start])
 
-    # Damage
-
     def rot(self, choices: Choices) -> int | None:
-        """Flip a durable bit, and its cached copy unless that is dirty. Return the byte's offset, or None.
+        """Flip a random durable bit. Return the offset of its byte, or None if the file is empty.
 
-        Trailing zeros are skipped unless the file has only zeros, because damage to preallocated space is
-        harmless.
+        The cached copy changes too, unless it is dirty. Trailing zeros are skipped, as damage to them is harmless.
         """
         if not self.durable:
             return None
@@ -246,7 +232,6 @@ class DirectoryTree:
         return sorted(name for name in rest if "/" not in name)
 
     def create(self, path: Path) -> File:
-        """Create an empty file."""
         file = File(path)
         self._change((str(path), file))
         return file
@@ -270,7 +255,7 @@ class DirectoryTree:
         return replaced
 
     def make_directory(self, directory: Path) -> None:
-        """Create a directory and its parents, each in a separate change."""
+        """Create a directory and its missing parents, each as a separate change in the journal."""
         node = self.visible.get(str(directory))
         if isinstance(node, File):
             raise failure(errno.EEXIST, directory)

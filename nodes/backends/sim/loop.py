@@ -1,7 +1,7 @@
 """An asyncio event loop with virtual time, and the discrete-event scheduler on which it is built.
 
 A simulated cluster and the harness's own coroutines all run on one such loop, in one thread. Time jumps from one
-event to the next. A callback takes no time unless its process adds to `Owner.spent_ns`. Events at the same instant
+event to the next. A callback takes no virtual time unless it adds to `Owner.spent_ns`. Events at the same instant
 run in the order in which they were scheduled, so a run depends only on its inputs.
 
 Each callback has an owner, which is the simulated process that scheduled it, or None for the harness and the
@@ -33,7 +33,7 @@ class ProcessExited(BaseException):
 
 
 class Owner:
-    """The scheduler's view of a simulated process. Its tasks inherit `context`, where OWNER names the process."""
+    """The scheduler's view of a simulated process. Its tasks find it through the context variable OWNER."""
 
     def __init__(self) -> None:
         self.dead = False
@@ -63,7 +63,7 @@ CALLBACK = 1
 
 
 class Scheduler:
-    """The queues of events, and the time, which begins at 0. `on_error` gets the exceptions of callbacks."""
+    """The event queues and the virtual time, which starts at 0. `on_error` receives exceptions from callbacks."""
 
     def __init__(self, on_error: Callable[[dict[str, Any]], None]) -> None:
         self._on_error = on_error
@@ -78,7 +78,6 @@ class Scheduler:
         self._due: dict[int, list[Event]] = {}
 
     def clear(self) -> None:
-        """Drop all events."""
         self.ready.clear()
         self._times.clear()
         self._due.clear()
@@ -90,7 +89,7 @@ class Scheduler:
     def at_ns(
         self, when_ns: int, callback: Callable[..., Any], *args: Any, owner: Owner | None = None
     ) -> None:
-        """Schedule a callback at a true time. The callback cannot be cancelled."""
+        """Schedule a callback for the true time `when_ns`. The callback cannot be cancelled."""
         due_ns = when_ns if when_ns > self.now_ns else self.now_ns
         self._put([due_ns, callback, args, None, owner])
 
@@ -251,8 +250,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self.time_ns() / 1e9
 
-    # Callbacks
-
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Handle:
@@ -264,7 +261,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def call_soon_threadsafe(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Handle:
-        """Schedule a callback from a signal handler. It joins the queue between two events."""
+        """Schedule a callback from a signal handler. It is added to `ready` after the current event has run."""
         event = [self.scheduler.now_ns, callback, args, context, None]
         self.scheduler.signalled.append(event)
         return Handle(event)
@@ -278,8 +275,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Handle:
         return Handle(self.scheduler.after(_ns_at(when) - self.time_ns(), callback, args, context))
-
-    # Running
 
     def run_forever(self) -> None:
         self._running = True
@@ -324,8 +319,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
         """Do nothing: this loop has no executor."""
 
-    # Tasks
-
     def create_future(self) -> "asyncio.Future[Any]":
         return asyncio.Future(loop=self)
 
@@ -337,8 +330,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         if owner is not None:
             owner.tasks[task] = None
         return task
-
-    # Errors
 
     def get_debug(self) -> bool:
         return False
@@ -363,8 +354,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self._handler(self, context)
         else:
             self.default_exception_handler(context)
-
-    # Connections
 
     async def create_connection(  # type: ignore[override]
         self, protocol_factory: Callable[[], asyncio.BaseProtocol], host: str, port: int

@@ -24,7 +24,7 @@ _STORE = "nodes.reference"
 
 
 class SimulatedMachine:
-    """A `Machine` with capabilities for faults of processes, power, disks and clocks."""
+    """A `Machine` that supports process, power, disk and clock faults."""
 
     directory = "/data"
 
@@ -43,7 +43,6 @@ class SimulatedMachine:
         self._drifts: dict[str, int] = {}
 
     async def directory_of(self, user: str) -> str:
-        """Create the directory. The simulated disk has no owners."""
         directory = Path(self.directory, user)
         files = self.disk.view("directory")
         try:
@@ -61,7 +60,6 @@ class SimulatedMachine:
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> CommandResult:
-        """Raise NodeError: a simulated machine has no commands."""
         raise NodeError(f"{self.name} is simulated: it cannot run {argv[0]}")
 
     async def put(self, local: Path, remote: str) -> None:
@@ -80,7 +78,7 @@ class SimulatedMachine:
         return remote in self.disk.names.visible
 
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        """Do nothing: an adapter writes here only by `put`, which is durable."""
+        """Do nothing: the harness can write to this disk only with `put`, which is already durable."""
 
     async def start(
         self,
@@ -90,7 +88,7 @@ class SimulatedMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> SimulatedProcess:
-        """Start the reference store, which is the only program that can be simulated."""
+        """Start Acked's own database (`nodes.reference`), which is the only program that can be simulated."""
         if not self._kernel.station.powered:
             raise NodeError(f"{self.name} has no power")
         program, rest = _program(argv)
@@ -120,7 +118,10 @@ class SimulatedMachine:
         return victims
 
     async def _wait_for_last_callbacks(self) -> None:
-        """Wait for the last callbacks of killed processes, so that their events precede the end of the fault."""
+        """Wait until virtual time has passed the last output of the killed processes.
+
+        A callback runs at once but may account for elapsed time, so its output can have future timestamps.
+        """
         if (left_ns := self._kernel.last_exit_ns - self._loop.time_ns()) > 0:
             await asyncio.sleep((left_ns + 1) / 1e9)
 

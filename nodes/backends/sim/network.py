@@ -55,7 +55,7 @@ def send_packet(
 
 
 class _Segment(Struct, eq=False):
-    """A segment in flight. Its `action` runs at the receiver after those of all earlier segments."""
+    """A segment in flight. The receiver runs the `action` of each segment in the order of sending."""
 
     number: int
     action: Callable[..., None]
@@ -66,7 +66,7 @@ class _Segment(Struct, eq=False):
 
 
 class Pipe:
-    """One direction of a connection, leading to the station `to`. `unread` counts the bytes in flight."""
+    """One direction of a connection, leading to the host `to`. `unread` counts the bytes in flight."""
 
     def __init__(self, scheduler: Scheduler, link: PacketLink, to: NetworkHost) -> None:
         self._scheduler = scheduler
@@ -123,7 +123,6 @@ class Pipe:
                 first.action(*first.args)
 
     def _miss(self, segment: _Segment) -> None:
-        """Queue a lost segment for retransmission."""
         if self._dead or segment in self._missing:
             return
         insort(self._missing, segment, key=lambda each: each.number)
@@ -133,7 +132,6 @@ class Pipe:
             self._scheduler.at_ns(self._scheduler.time_ns() + wait_ns, self._retransmit)
 
     def _retransmit(self) -> None:
-        """Retransmit the first missing segment."""
         self._timer_set = False
         self._missing = [segment for segment in self._missing if not segment.arrived]
         if self._missing:
@@ -143,7 +141,7 @@ class Pipe:
             self._transmit(segment)
 
     def _send_rest(self) -> None:
-        """Retransmit all other missing segments, now that one has arrived."""
+        """Retransmit the remaining lost segments. This is called when a retransmitted segment has arrived."""
         self._tries = 0
         missing, self._missing = self._missing, []
         for other in missing:
@@ -152,7 +150,7 @@ class Pipe:
 
 
 SYN_RETRY_NS = 1_000_000_000
-"""The time before an unanswered connect is repeated. It doubles with each attempt."""
+"""The time before an unanswered SYN is retransmitted. It doubles with each attempt."""
 
 SEGMENT_BYTES = 1448
 """The maximum segment size, as on Ethernet."""
@@ -181,7 +179,7 @@ class Endpoint(asyncio.Transport):
         self.protocol: Any = None
         self._net = net
 
-    # Calls of the process
+    # Called by the process that owns this end
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not self.gone and data:
@@ -207,7 +205,7 @@ class Endpoint(asyncio.Transport):
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self.protocol = protocol
 
-    # Events in the kernel
+    # Called by the simulated network and kernel
 
     def deliver(self, callback: Callable[..., Any], *args: Any) -> None:
         if self.owner is None:
@@ -229,7 +227,7 @@ class Endpoint(asyncio.Transport):
             self.protocol.data_received(data)
 
     def ended(self, error: Exception | None) -> None:
-        """Handle the peer's close (None) or reset."""
+        """Handle the end of the connection. `error` is None if the peer closed it normally."""
         if not self.gone:
             self._shut(error, answer=error is None)
 
@@ -268,7 +266,6 @@ class ListeningSocket:
     factory: Callable[[], Any]
 
     def close(self) -> None:
-        """Stop accepting connections."""
         if self.net.listeners.get(self.address) is self:
             del self.net.listeners[self.address]
 
@@ -317,7 +314,7 @@ class TcpNetwork:
         return endpoint, protocol
 
     def _handshake(self, source: Owner | None, address: tuple[str, int]) -> "asyncio.Future[Endpoint | None]":
-        """Send SYNs until one is answered. The future gets the client's end, or None if nobody listens."""
+        """Send SYNs until one is answered. The result is the client's endpoint, or None if the port is closed."""
         made = self.loop.create_future()
         here, there = self._station_of(source), self.stations[address[0]]
         scheduler, link = self.loop.scheduler, self._links.between
@@ -346,7 +343,6 @@ class TcpNetwork:
         return made
 
     def _establish(self, source: Owner | None, listener: ListeningSocket) -> Endpoint:
-        """Create both ends of a connection, and return the client's end."""
         here, there = self._station_of(source), self.stations[listener.address[0]]
         number = next(self._numbers)
         client = Endpoint(self, here, source, listener.address, number)
@@ -367,12 +363,11 @@ class TcpNetwork:
         return client
 
     def forget(self, endpoint: Endpoint) -> None:
-        """Drop a closed end."""
         if endpoint.owner is not None:
             self._endpoints.get(endpoint.owner, {}).pop(endpoint, None)
 
     def connections(self, one: str, other: str) -> dict[int, Endpoint]:
-        """Return one open end of each connection between two stations, by the connection's number."""
+        """Return one open endpoint of each connection between two hosts, keyed by connection number."""
         found = {
             endpoint.number: endpoint
             for endpoints in self._endpoints.values()

@@ -1,7 +1,8 @@
 """The processes of a simulated machine, and the kernel and clock that they share.
 
 A process is a coroutine that sees only its own machine's clock, disk and network. Virtual time passes while it
-waits for the disk, and it can be crashed at any write, flush or send.
+waits for the disk. It can be crashed at any write, flush or send, which are called crash points. "True time" is
+the simulator's time, as opposed to a machine's clock, which may drift.
 """
 
 import asyncio
@@ -33,7 +34,7 @@ Program = Callable[["SimulatedProcess", Sequence[str]], Awaitable[int]]
 
 
 class SimulatedProcess(Owner):
-    """A `Process` for the harness, and a `StoreHost` for the program that runs in it."""
+    """The harness controls this object as a `Process`. The program inside uses it as its operating system."""
 
     def __init__(
         self,
@@ -56,7 +57,7 @@ class SimulatedProcess(Owner):
         self.last_line = ""
         self.awaited = False
         self.suppress: Callable[[bytes], bool] | None = None
-        """A filter that returns True for each node event that `report` must not print."""
+        """A filter that returns True for each output line that `report` must not print."""
         self.name = name
         self._on_line = tuple(on_line)
         self.returncode: int | None = None
@@ -85,16 +86,12 @@ class SimulatedProcess(Owner):
         except TimeoutError:
             self.kernel.end(self, KILLED)
 
-    # Start and exit
-
     def terminate(self) -> None:
         """Send SIGTERM. A paused process receives it when it is resumed."""
         self.awaited = True
         self._scheduler.run_as(self, self._on_terminate)
 
     def begin(self, program: Program, argv: Sequence[str]) -> None:
-        """Start the program."""
-
         async def main() -> None:
             try:
                 status = await program(self, argv)
@@ -201,7 +198,7 @@ class SimulatedProcess(Owner):
         """Do nothing: there are no threads."""
 
     def _step(self, call: str, path: Path | None) -> None:
-        """Account for the duration of a disk call, and crash here if this is the crash point."""
+        """Run before each disk call: add the time that a flush takes, and crash the process if a crash is due."""
         if self.dead:
             raise ProcessExited
         if call == "write":
@@ -209,7 +206,9 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                if self.kernel.stalls.active:  # a synchronous callback cannot wait for the stall to end
+                if (
+                    self.kernel.stalls.active
+                ):  # this flush cannot block the event loop, so end the stall early
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
             self.reach(Point.FLUSH)
@@ -228,7 +227,7 @@ class SimulatedProcess(Owner):
 
 @dataclass(eq=False)
 class PendingCrash:
-    """A crash that happens when processes have reached `point` `count` times.
+    """A crash that is due when a machine's processes reach `point` for the `count`th time.
 
     The future `killed` then receives the ids of the killed processes.
     """
@@ -239,7 +238,7 @@ class PendingCrash:
     power: bool
 
     def is_due(self, point: Point) -> bool:
-        """Count a step, and return whether the crash is due."""
+        """Record that a process has reached `point`, and return whether the crash is due."""
         if self.point not in (point, Point.ANY) or self.killed.done():
             return False
         self.count -= 1
@@ -299,7 +298,6 @@ class SimulatedKernel:
         return tuple(victims)
 
     def lose_power(self) -> None:
-        """Cut the power at this instant."""
         if self.station.powered:
             self.end_all(silently=True)
             self.station.powered = False
@@ -307,7 +305,7 @@ class SimulatedKernel:
             self.disk.power_cut()
 
     def release_flushes(self) -> None:
-        """End all stalls."""
+        """End all flush stalls."""
         self.stalls.interrupt()
         for process in self.running.values():
             self.loop.scheduler.run_as(process, process.catch_up)
@@ -325,19 +323,18 @@ class SimulatedKernel:
                 return
 
     def log(self, name: str, line: str) -> None:
-        """Append a line to the standard error of the process `name`."""
         path = self._logs / f"{name}.err"
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("a") as file:
             file.write(line + "\n")
 
     def sync_ns(self) -> int:
-        """Draw the duration of a flush on a healthy disk."""
+        """Return a random duration for a flush on a healthy disk."""
         mean = self.mean_flush_ns
         return mean // 4 + int(self._disk_times.expovariate(4 / 3) * mean)
 
     def job_ns(self) -> int:
-        """Draw the duration of a background job."""
+        """Return a random duration for a background job."""
         return int(self._disk_times.expovariate(1.0) * MS)
 
 
@@ -358,12 +355,12 @@ class MachineClock:
         self._offset_ns = SIMULATION_BEGINS_NS
 
     def read_ns(self, true_ns: int) -> int:
-        """Return the monotonic time at a true time."""
+        """Return what the monotonic clock shows at the true time `true_ns`."""
         passed_ns = true_ns - self._since_ns
         return self._base_ns + passed_ns + passed_ns * self._drift_ppm // MILLION
 
     def wall_ns(self, true_ns: int) -> int:
-        """Return the wall clock's time, in nanoseconds since 1970, at a true time."""
+        """Return what the wall clock shows at the true time `true_ns`, in nanoseconds since 1970."""
         return self.read_ns(true_ns) + self._offset_ns
 
     def true_ns(self, delay_ns: int) -> int:
@@ -380,5 +377,4 @@ class MachineClock:
         self.ahead_ns = None if ppm else self._base_ns - self._since_ns
 
     def jump(self, by_ns: int) -> None:
-        """Set the wall clock forward, or back."""
         self._offset_ns += by_ns

@@ -1,7 +1,7 @@
 """Named streams of random numbers, which are the only source of randomness in a simulation.
 
-A stream is unaffected by how many numbers other parts of the simulation draw. A run with one operation removed
-therefore resembles the original run, which shrinking relies on. Renaming a stream changes the run for every seed.
+A stream is unaffected by how many numbers are drawn from other streams. Removing one operation therefore changes
+the rest of a run only a little, which helps to shrink a failing run. Renaming a stream changes its numbers.
 """
 
 import random
@@ -25,7 +25,6 @@ class RandomStreams:
         return RandomStreams(derive(self._seed, "part", name))
 
     def stream(self, name: str) -> random.Random:
-        """Return the stream with this name, creating it on first use."""
         stream = self._streams.get(name)
         if stream is None:
             stream = self._streams[name] = random.Random(derive(self._seed, "tape", name))
@@ -36,5 +35,4 @@ class RandomStreams:
         return int(self.stream(name).random() * bound)
 
     def choice(self, name: str, items: Sequence[T]) -> T:
-        """Return one of `items`."""
         return items[self.below(name, len(items))]

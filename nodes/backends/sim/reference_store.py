@@ -1,9 +1,8 @@
-"""Runs the reference store on a simulated machine, and reports which of its log entries are really durable.
+"""Runs the reference store (Acked's own database) on a simulated machine, and reports its durable log entries.
 
-A buggy node may report an entry as flushed too early. The simulator therefore suppresses the node's own `stored`
-events for the disk. Instead it watches the simulated disk, and emits an event at the instant when an entry would
-survive a power cut. The simulator does trust the node's `truncated` events, so it does not report an entry that
-becomes durable only after it was truncated.
+A node prints a `stored` event when it has flushed log entries, but a buggy node may print it too early. The
+simulator therefore suppresses those events, and emits its own at the instant when an entry would survive a power
+cut. Entries that the node has already reported as `truncated` are left out.
 """
 
 import json
@@ -33,7 +32,6 @@ async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
 
 
 def _watch_log(process: SimulatedProcess) -> None:
-    """Let the machine's disk report durable entries, instead of the node."""
     disk, time_ns = process.kernel.disk, process.kernel.loop.time_ns
     watch = LogWatch(disk, lambda entries: process.print(line(entries, time_ns())))
     process.suppress = watch.replaces
@@ -69,7 +67,7 @@ class LogWatch:
         disk.watcher = self._durable
 
     def replaces(self, printed: bytes) -> bool:
-        """Inspect a line of the node's output, and return True if this watch emits its own events instead."""
+        """Return True if an output line is a `stored` event that must be suppressed. Also record truncations."""
         if printed.startswith(_TRUNCATED):
             event = json.loads(printed)
             self._truncated.append((event["epoch"], event["first"], event["last"]))
@@ -88,7 +86,7 @@ class LogWatch:
             self._report(entries)
 
     def _of_segment(self, path: str, changed_from: int) -> list[Range]:
-        """Return the entries of a segment that are new and not truncated."""
+        """Return the entries that have become durable in a log segment, except for those that were truncated."""
         key = (self._disk.identity, path)
         begin = self._read.get(key, HEADER.size)
         if changed_from < begin:  # the segment was rewritten, as recovery does
@@ -118,7 +116,7 @@ def _extend(found: list[Range], epoch: int, index: int) -> None:
 
 
 def _cut(found: list[Range], after: int) -> None:
-    """Remove the entries after the index `after`, which a truncation record in the same segment has discarded."""
+    """Apply a truncation record, by removing the entries whose index is greater than `after`."""
     while found and found[-1][2] > after:
         epoch, first, _ = found.pop()
         if first <= after:

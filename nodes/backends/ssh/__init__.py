@@ -1,1 +1,1 @@
-"""The backend `ssh`, which uses the user's own hosts as machines. An agent runs on each host."""
+"""The backend `ssh`, which uses the user's own hosts as machines."""

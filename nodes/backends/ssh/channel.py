@@ -1,4 +1,4 @@
-"""Uploads and starts the agent on a remote host, and carries calls and events to and from it over SSH.
+"""Starts the agent (Acked's helper program) on a remote host, and exchanges calls and events with it over SSH.
 
 `SshTransport` is a single SSH connection. `AgentChannel` keeps one such connection open. If the connection breaks
 or is silent for QUIET_S, the channel reconnects with backoff, and `nodes.agent.protocol` delivers the pending
@@ -71,7 +71,7 @@ class SshTransport:
             undo.pop_all()
 
     def start(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
-        """Start the threads. They call `on_frame` with each frame and its time of arrival, and then `on_end`."""
+        """Start the I/O threads. `on_frame` receives each incoming frame, and `on_end` the reason for closing."""
         threading.Thread(target=self._read, args=(on_frame, on_end), daemon=True, name="ssh read").start()
         threading.Thread(target=self._write, daemon=True, name="ssh write").start()
 
@@ -111,7 +111,7 @@ class SshTransport:
 
 @functools.cache
 def agent_code() -> source_code.Package:
-    """Return the agent's code. Python runs the unpacked directory by its `__main__.py`."""
+    """Return the agent's source code as an archive. Its entry point is `__main__.py`."""
     root = Path(__file__).parents[3]
     return source_code.pack(root, _SENT, {"__main__.py": (root / "nodes/agent/__main__.py").read_bytes()})
 
@@ -199,7 +199,7 @@ GREET_S = 30.0
 """The minimum time that an agent is given to start and to answer the hello."""
 QUIET_S = 8.0
 GONE_S = 30.0
-"""This must be less than `patience_s`, after which a disconnected agent cleans up its host and exits."""
+"""This must be less than `patience_s`, the time after which a disconnected agent cleans up its host and exits."""
 CALL_S = 120.0
 _CLOCK_TRIES = 4
 _FAST_ROUND_TRIP_NS = 1_000_000
@@ -210,7 +210,10 @@ _LONGEST_BACK_OFF_S = 5.0
 
 
 class AgentConnection:
-    """One connection on the event loop. It sends `hello`; frames after the agent's greeting go to `on_frame`."""
+    """Adapts an `SshTransport` to asyncio, and sends `hello`.
+
+    The agent's first frame is its greeting. All later frames go to `on_frame`.
+    """
 
     def __init__(self, transport: SshTransport, hello: Frame, on_frame: Callable[[int, Frame], None]) -> None:
         self.transport = transport
@@ -231,7 +234,6 @@ class AgentConnection:
         self.greeted_or_ended.set()
 
     async def ends_within(self, timeout_s: float) -> bool:
-        """Wait for the connection to end, and return whether it did."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self.ended.wait()
@@ -247,7 +249,7 @@ class AgentConnection:
         if self.greeting is None:
             raise NodeError(f"{name}: the connection broke: {self.why_ended}")
         if why := self.greeting.get("refused"):
-            self.transport.finish()  # so that no process of this connection stays on the host
+            self.transport.finish()  # make the remote process that serves this connection exit
             await self.ends_within(_LEAVE_S)
             raise NodeError(f"{name}: {why}; wait until that run ends or its patience_s has passed")
         return self.greeting
@@ -272,7 +274,7 @@ class AgentConnection:
 
 
 class AgentChannel:
-    """The channel to one agent. `host` is a proxy of the agent's service; `connect` runs in `threads`."""
+    """The channel to one agent. Calling a method of `host` calls the same method of the agent's `HostService`."""
 
     def __init__(
         self,
@@ -287,7 +289,7 @@ class AgentChannel:
     ) -> None:
         self.host = cast(HostService, _Proxy(self._call, ()))
         self.left_clean = False
-        """Whether `close` has seen the agent heal the host and exit."""
+        """True once `close` has confirmed that the agent healed its faults and exited."""
         self._name = name
         self._connect = connect
         self._threads = threads
@@ -312,14 +314,14 @@ class AgentChannel:
         self._tasks = [asyncio.create_task(self._keep_connected()), asyncio.create_task(self._heartbeat())]
 
     async def detach(self) -> None:
-        """Disconnect from a host that lost power. Calls raise NodeError until `open` reaches its next agent."""
+        """Disconnect from a host that lost power. Calls raise NodeError until `open` is called again."""
         await self._stop_tasks()
         self._fail_calls("has no power")
         await self._disconnect()
         self._stream, self._instance = ReliableStream(), None
 
     async def close(self) -> None:
-        """Have the agent heal the host, wait for that, and disconnect. Idempotent; raises NodeError."""
+        """Make the agent heal its faults and exit, and then disconnect. Idempotent; raises NodeError."""
         await self._stop_tasks()
         if self._instance is None or self._closed:
             return
@@ -372,7 +374,7 @@ class AgentChannel:
         self._send(self._stream.acknowledgement())
 
     async def _join(self) -> None:
-        """Replace the connection, and send the messages that the agent lacks; raises NodeError."""
+        """Open a new connection, and resend the messages that the agent has not received; raises NodeError."""
         await self._disconnect()
         transport = await asyncio.get_running_loop().run_in_executor(self._threads, self._connect)
         hello = {"token": self._token, "received": self._stream.received, "patience_s": self._patience_s}
@@ -476,6 +478,6 @@ async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
 
 
 def _remote_error(name: str, kind: str, text: str) -> AckedError:
-    """Recreate an error of the agent. A DirectoryError becomes a NodeError, because the directory is remote."""
+    """Recreate an error that the agent raised. A DirectoryError means a local problem, so it becomes NodeError."""
     known = {"NodeError": NodeError, "DirectoryError": NodeError, "MissingError": MissingError}
     return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

@@ -1,7 +1,4 @@
-"""The machines and the cluster of the backend `ssh`. Each machine is a remote host that runs an agent.
-
-`evict` implements `acked cluster clean`, which cleans up hosts after a run whose harness has crashed.
-"""
+"""The machines and the cluster of the backend `ssh`. Acked controls each host through an agent process on it."""
 
 import asyncio
 import ipaddress
@@ -42,10 +39,10 @@ from nodes.backends.ssh.network import AddressHint, HostNetwork, choose_addresse
 
 
 class SshMachine(AgentMachine):
-    """A machine on a remote host (also `OwnFiles` and `Clocks`).
+    """A machine on a remote host.
 
     Its processes have their own PID namespace, mounts and /dev/shm, and share everything else with the host. A
-    power cut ends the processes, drops unflushed data and silences the machine, while the host keeps running.
+    simulated power cut kills the processes without notifying their peers, and discards unflushed data.
     """
 
     software = ""
@@ -58,7 +55,6 @@ class SshMachine(AgentMachine):
         self._drifts: dict[str, int] = {}
 
     async def create(self, spec: MachineSpec, *, blank: bool = True) -> MachineFacts:
-        """Create the machine on its host and boot it."""
         facts = await self.host.create(spec, blank=blank)
         self.address, self.directory, self.software = spec["address"], facts["directory"], facts["software"]
         return facts
@@ -120,10 +116,7 @@ MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMach
 
 
 class SshCluster(HostNetwork):
-    """A `Cluster` of remote hosts, which also implements `DetectsUnreachableMachines`.
-
-    `missing` and `exposed` are complete only after `up`.
-    """
+    """A `Cluster` of remote hosts. The attributes `missing` and `exposed` are valid only after `up`."""
 
     backend = "ssh"
 
@@ -177,7 +170,9 @@ class SshCluster(HostNetwork):
         return await asyncio.shield(self._lost)
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        if target == CLIENTS:  # nothing listens on this host, and a probe tests both directions anyway
+        if (
+            target == CLIENTS
+        ):  # the clients accept no connections, and a TCP handshake tests both directions anyway
             source, target = target, source
         probe = connects if source == CLIENTS else self._agents[source].reach
         return await probe(self.machines[target].address, self._hosts.probe_port, timeout_s=timeout_s)
@@ -222,7 +217,7 @@ class SshCluster(HostNetwork):
         )
 
     async def _refuse_forwarded(self, name: str, setting: str) -> None:
-        """Raise NodeError if a port answers although no socket of the host listens on it."""
+        """Raise NodeError if a port accepts connections before the run has started any server on it."""
         address, port = self.machines[name].address, self._ports[setting]
         if await accepts(address, port, timeout_s=_ANSWER_S):
             raise NodeError(
@@ -231,10 +226,7 @@ class SshCluster(HostNetwork):
             )
 
     async def _check_management(self) -> None:
-        """Isolate all machines briefly, to verify that partitions work and do not disconnect any agent.
-
-        Raises NodeError. An agent that was disconnected cleans up its host after `patience_s`.
-        """
+        """Isolate all machines briefly, and raise NodeError if that fails or disconnects an agent."""
         key = "check of the management path"
         await self.cut(key, list(itertools.permutations([*self.machines, CLIENTS], 2)))
         try:
@@ -261,7 +253,7 @@ async def _address_hint(login: Login) -> AddressHint:
         return AddressHint((str(ipaddress.ip_address(login.host.address)),), explicit=True)
     try:
         found = await asyncio.get_running_loop().getaddrinfo(login.hostname(), None, type=socket.SOCK_STREAM)
-    except socket.gaierror:  # only a jump host may know the name
+    except socket.gaierror:  # the name may be known only to a jump host
         return AddressHint(())
     addresses = dict.fromkeys(str(address[0]) for *_, address in found)
     return AddressHint(tuple(each for each in addresses if not ipaddress.ip_address(each).is_link_local))
@@ -271,7 +263,7 @@ _END_S = 60.0
 
 
 async def evict(hosts: Hosts) -> Mapping[str, str]:
-    """Clean up all hosts. Return for each host a description of what failed or remains, or an empty string."""
+    """Clean up the hosts after a crashed run. Return the problems of each host, or "" for a clean host."""
     logins = {host.destination: Login(host.destination, host, hosts) for host in hosts.hosts}
     with ThreadPoolExecutor(MAX_LOGINS, "ssh login") as threads:
         problems = await asyncio.gather(*(_evict(login, threads) for login in logins.values()))
@@ -279,10 +271,7 @@ async def evict(hosts: Hosts) -> Mapping[str, str]:
 
 
 async def _evict(login: Login, threads: Executor) -> str:
-    """Stop the host's agents until a new agent has inspected the host and reports what remains.
-
-    A closed connection alone does not show that the cleanup succeeded.
-    """
+    """Stop any old agent, and reconnect until a new agent reports what is left on the host."""
     loop, name, leftovers = asyncio.get_running_loop(), login.host.destination, None
     try:
         async with asyncio.timeout(_END_S):

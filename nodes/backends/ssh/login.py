@@ -1,6 +1,6 @@
-"""Logs in to a host as the OpenSSH client does, using its configuration, keys and agent.
+"""Logs in to a host as the OpenSSH client does, using the user's ssh_config, keys and ssh-agent.
 
-Host keys are checked against the known_hosts files of the cluster and of the user. An unknown host is refused
+Host keys are checked against Acked's own known_hosts file and against the user's. An unknown host is refused
 unless the user allows trust on first use. A changed key is always refused.
 
 All calls block. Each failure raises a NodeError with a one-line message. Passwords are read from the environment
@@ -34,10 +34,10 @@ SUDO_PASSWORD = "ACKED_SUDO_PASSWORD"  # noqa: S105
 
 _CONNECT_S = 15
 _STEP_S = 30.0
-"""The limit for each step of a login after the TCP connect. An emulated machine needs seconds."""
+"""The timeout for each phase of a login after the TCP connect. A phase can take seconds on an emulated machine."""
 _KEEPALIVE_S = 15
 
-# paramiko raises its errors. Without a handler it would also print them.
+# paramiko both raises and logs its errors. Without a handler, Python would print the log records.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 
@@ -94,7 +94,7 @@ class Login:
         )
 
     def _auth_options(self, configured: paramiko.SSHConfigDict) -> dict[str, Any]:
-        """Return the options that try the named key, and also the default keys unless ssh_config forbids it."""
+        """Return paramiko's login options. With IdentitiesOnly, ssh-agent and the default keys are not used."""
         only = configured.get("identitiesonly", "no") == "yes"
         options: dict[str, Any] = {
             "allow_agent": not only,
@@ -108,7 +108,6 @@ class Login:
         return {**options, "key_filename": [self.host.identity]} if self.host.identity else options
 
     def _key_files(self, connection: fabric.Connection) -> list[Path]:
-        """Return the files of known host keys, the cluster's own first."""
         configured = connection.ssh_config.get("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2")
         usual = [*configured.split(), "/etc/ssh/ssh_known_hosts"]
         return [self._known_hosts, *(Path(name).expanduser() for name in usual)]
@@ -121,7 +120,7 @@ def _dial_first_hop(first: fabric.Connection) -> None:
 
 
 class _Proxy(paramiko.ProxyCommand):
-    """A ProxyCommand that has the caller's whole environment, even if it reconnects during a run."""
+    """A ProxyCommand that runs with Acked's original environment, including variables removed during a run."""
 
     def __init__(self, command: str) -> None:
         self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
@@ -154,7 +153,7 @@ def _explain(error: Exception, connection: fabric.Connection, files: list[Path])
 
 
 _HEAD_START_S = 0.25
-"""The delay before the next address is tried."""
+"""How long `dial` waits for one address before it also tries the next."""
 
 
 def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
@@ -201,7 +200,7 @@ def _start(pending: selectors.BaseSelector, family: int, address: tuple[Any, ...
     """Start to connect, and return 0 or an errno."""
     try:
         sock = socket.socket(family, socket.SOCK_STREAM)
-    except OSError as error:  # a kernel without that version of IP
+    except OSError as error:  # the kernel does not support this address family
         return error.errno or errno.EAFNOSUPPORT
     sock.setblocking(False)
     if (code := sock.connect_ex(address)) not in (0, errno.EINPROGRESS):
@@ -212,7 +211,7 @@ def _start(pending: selectors.BaseSelector, family: int, address: tuple[Any, ...
 
 
 _file_lock = threading.Lock()
-"""Logins run in parallel and share one file."""
+"""Serializes writes to the known_hosts file, because logins run in parallel."""
 
 
 class _UnknownHostPolicy(paramiko.MissingHostKeyPolicy):

@@ -3,8 +3,8 @@
 A host may have several addresses, so each is probed to find one that the other hosts and the clients can reach.
 Addresses that several hosts have in common, such as that of a container bridge, are ignored.
 
-The receiving host of a link drops or shapes its packets, and counts them. For a link to the clients, the sending
-host does so, because Acked changes nothing on the host where the harness runs.
+A link is one direction between two hosts. The receiving host drops, delays and counts the link's packets. For a
+link to the clients, the sending host does so, because Acked changes nothing on the host where the clients run.
 """
 
 import asyncio
@@ -26,10 +26,10 @@ from nodes.agent.injectors.netem import ShapedLink, qdisc
 from nodes.backends.links import KeyedSwitch, combine
 
 _ALL_PAIRS_UP_TO = 12
-"""In a larger cluster, each host probes only the next one."""
+"""Up to this cluster size, every host probes all others. In a larger cluster, each probes only its successor."""
 
 Probes = Mapping[Link, Mapping[str, str]]
-"""For each (source, target): the addresses at which the target answered, each with the source address it saw."""
+"""For each link, maps every address at which the target answered to the source address that the target saw."""
 
 
 class AddressHint(NamedTuple):
@@ -40,7 +40,7 @@ class AddressHint(NamedTuple):
 
 
 class HostAddresses(NamedTuple):
-    """A host's agent identity, the addresses that no other host has, and the addresses to try, in order."""
+    """`identity` identifies a host in probes. `own` are its unique addresses, and `candidates` those to probe."""
 
     identity: str
     own: frozenset[str]
@@ -68,7 +68,7 @@ def list_candidates(facts: Sequence[HostFacts], hints: Sequence[AddressHint]) ->
     owners = Counter(address for host in facts for address in set(host["addresses"]))
     for host, (named, explicit) in zip(facts, hints, strict=True):
         own = [address for address in host["addresses"] if owners[address] == 1]
-        # A resolved address that the host lacks belongs to a router. It comes last, as servers cannot bind it.
+        # If the host's name resolves to an address that it lacks (NAT), rank that last: servers cannot bind to it.
         ranked = dict.fromkeys([*(address for address in own if address in named), *own, *named])
         yield HostAddresses(host["identity"], frozenset(own), named if explicit else tuple(ranked))
 
@@ -94,7 +94,7 @@ async def choose_addresses(
         if without := [name for name in names if not candidates[name]]:
             lacking.append(f"{without[0]} has no IPv{version} address of its own: set its `address`")
             continue
-        # The first candidate usually works. The others may be silent, which costs a timeout.
+        # Probe only the first candidates at first. They usually work, and an unreachable address costs a timeout.
         first = {name: each[:1] for name, each in candidates.items()}
         for tried in (first, candidates) if first != candidates else (first,):
             found = await together(
@@ -110,7 +110,7 @@ async def choose_addresses(
 
 
 def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
-    """Build the map; raises NodeError if two hosts share an address, because no partition could separate them."""
+    """Build an `AddressMap`. Raises NodeError if two hosts share an address, as no partition could split them."""
     seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
     clients = {name: seen[CLIENTS, name] for name in hosts}
     machines = {}
@@ -143,10 +143,7 @@ def _explain(failed: Sequence[Link], addresses: Mapping[str, str], port: int) ->
 
 
 class HostNetwork(KeyedSwitch):
-    """A `Switch` and `TrafficShaper` that uses each host's firewall and netem. Set `addresses` before use.
-
-    Each host changes atomically, and all hosts change at about the same time.
-    """
+    """Injects partitions with each host's firewall, and packet faults with netem. Set `addresses` before use."""
 
     addresses: AddressMap
 
@@ -163,7 +160,7 @@ class HostNetwork(KeyedSwitch):
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
 
     async def host_down(self, name: str) -> None:
-        """Stop calling a host that has lost power, which also erased its rules. Its last known counts are kept."""
+        """Record that a host has lost power, and with it its firewall rules. Its last packet counts are kept."""
         async with self._changing, self._shaping:
             self._online.discard(name)
             self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
@@ -197,7 +194,7 @@ class HostNetwork(KeyedSwitch):
             await run_to_completion(self._reshape())
 
     async def shaped(self) -> Mapping[Link, PacketCounts]:
-        """Return the counts of each shaped link. netem does not count reordered packets; they count as delayed."""
+        """Return the counts of each link with packet faults. Reordered packets are reported as delayed."""
         async with self._shaping:
             return {
                 link: _packet_counts(total, self._shaped_at[_owner(link)][link])

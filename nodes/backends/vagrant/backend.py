@@ -42,10 +42,10 @@ _EMULATED_FAULT_SCENARIOS = (
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
-"""A client reconnects after each timeout, and an emulated server needs seconds to log in all clients."""
+"""A long timeout avoids reconnects, which are costly: an emulated server needs seconds to log in all clients."""
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
-"""At a higher rate, a machine's single CPU would have no time left for Acked's commands."""
+"""Operations per second. At a higher rate, an emulated CPU would have no time left for Acked's own commands."""
 
 
 class VagrantBackend(Backend):
@@ -84,7 +84,7 @@ class VagrantBackend(Backend):
                 yield
 
     def enter(self) -> None:
-        """Move this process into the machines' network, if that is private."""
+        """If the machines are in a private network namespace, move this process into it."""
         if (vms := lifecycle.existing()) and vms.private:
             vms.private.enter_network()
 
@@ -130,11 +130,11 @@ DEVICE = Path("/dev/kvm")
 _ROUNDS = 1 << 28
 """This many iterations take about 1 s when emulated, and about 0.1 s on a real processor."""
 _EXITS = 4096
-"""How often the guest exits to the host. That takes 0.2 s, even with nested virtualization."""
+"""How many VM exits the test guest causes. They take about 0.2 s in total, even with nested virtualization."""
 _DONE = 0x10
 _EMULATION_LIMIT_S = 120.0
 _LEAST_LIMIT_S = 2.0
-"""The minimum timeout for the run with KVM. A busy host may need this long to start a program."""
+"""The minimum timeout for the test guest under KVM. A busy host may need this long just to start QEMU."""
 
 
 class GuestRun(NamedTuple):
@@ -166,7 +166,7 @@ def probe() -> Kvm:
 
 
 def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: GuestRun | None = None) -> Kvm:
-    """Decide whether KVM is usable by comparing the two runs, which are required if the device is `accessible`."""
+    """Decide whether KVM is usable. If /dev/kvm is `accessible`, both `emulated` and `native` are required."""
     if not accessible:
         problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
         return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
@@ -244,9 +244,9 @@ def prepare(
 ) -> VagrantSettings:
     """Check the host and return the settings for a cluster.
 
-    Without `box`, this builds a box that includes `packages`, which takes minutes the first time. If root uses a
-    box that Acked built, the cluster gets a `PrivateHypervisor`. Other boxes need the host's network for
-    downloads. Raises UsageError or MissingError.
+    Without `box`, this builds a box that includes `packages`, which takes minutes the first time. When run as root
+    with a box that Acked built, the cluster gets its own libvirt daemon in an isolated network. Other boxes use
+    the host's daemon, because they need to download software. Raises UsageError or MissingError.
     """
     libvirt = provider is Provider.LIBVIRT
     if not box and not libvirt:
@@ -277,7 +277,6 @@ def prepare(
 
 
 def _resolve_box(box: str) -> str:
-    """Return the absolute path of a box file. A URL or a name stays as it is."""
     if Path(box).is_file():
         return str(Path(box).resolve())
     if "://" not in box and (box.endswith(".box") or box.startswith(("/", "."))):
@@ -286,14 +285,13 @@ def _resolve_box(box: str) -> str:
 
 
 def _host_key(box: str) -> str:
-    """Return the file of the host key that `box/build` has put beside a box, or an empty string."""
+    """Return the path of the SSH host key that was generated with a box, or "" if Acked did not build the box."""
     stem = box.removesuffix(".box")
     built = Path(box).is_file() and Path(f"{stem}.key").is_file() and Path(f"{stem}.host").is_file()
     return f"{stem}.host" if built else ""
 
 
 def _require_programs(programs: dict[str, str]) -> None:
-    """Raise MissingError with a list of all missing programs, if there are any."""
     path = search_path()
     lines = [] if shutil.which("vagrant", path=path) else [_NO_VAGRANT]
     if missing := [package for name, package in programs.items() if not shutil.which(name, path=path)]:

@@ -60,7 +60,7 @@ async def run(
 async def check(
     argv: Sequence[str], *, label: str, silence_s: float, env: Mapping[str, str] | None = None
 ) -> str:
-    """Run a program and return its standard output; raises NodeError, which names `label`, if it fails."""
+    """Run a program and return its standard output. If it fails, raise a NodeError that starts with `label`."""
     status, stdout, stderr = await run(argv, silence_s=silence_s, env=env)
     if status != 0:
         raise NodeError(f"{label} failed: {stderr.strip() or stdout.strip()}")

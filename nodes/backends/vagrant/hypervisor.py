@@ -1,9 +1,8 @@
 """A private libvirt daemon, which changes nothing on the host and needs no service manager.
 
-libvirt normally uses four global directories, a socket, bridges and firewall rules. This daemon runs in namespaces
-(`nodes.backends.local.namespaces`) with private versions of all of these. When the first process in the namespaces
-exits, the kernel removes all virtual machines, networks and mounts. Programs reach the daemon and its machines by
-entering the namespaces.
+libvirt normally uses global directories, a socket, bridges and firewall rules. This daemon runs in Linux
+namespaces with private versions of all of these. When the process that created the namespaces exits, the kernel
+removes all virtual machines, networks and mounts. Programs reach the daemon by entering the namespaces.
 """
 
 import fcntl
@@ -52,7 +51,7 @@ class PrivateHypervisor:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = directory / "pid"
-        """A file with the id of the first process. It stays locked while the daemon's processes are running."""
+        """The PID file of the process that creates the namespaces. It is locked while the daemon is running."""
 
     def start(self, *, outlive: bool) -> None:
         """Start the daemon, and wait until it answers. Raises NodeError.
@@ -76,7 +75,6 @@ class PrivateHypervisor:
             time.sleep(_POLL_S)
 
     def running(self) -> bool:
-        """Return whether the daemon is running."""
         try:
             with self._lock.open() as lock:
                 fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -108,11 +106,11 @@ class PrivateHypervisor:
             kernel.setns(fd, kernel.CLONE_NEWNET)
 
     def _pid(self) -> int:
-        """Return the id of the first process, or 0 if it has not written that yet."""
+        """Return the id in the PID file, or 0 if the file is still empty."""
         return int(self._lock.read_text() or 0)
 
     def _answers(self) -> bool:
-        # The directory exists only once the namespaces are complete. Earlier, the host's libvirtd might answer.
+        # `_serve` creates `log` inside the new namespaces. Until then, virsh might reach the host's own libvirtd.
         if not (self._directory / "log").exists():
             return False
         argv = [*self.inside(), find("virsh"), "--connect", URI, "version"]
@@ -120,7 +118,7 @@ class PrivateHypervisor:
 
 
 def _serve(directory: Path) -> None:
-    """Make the namespaces, and run libvirtd in them. Standard input is the locked file for the process id."""
+    """Create the namespaces, and run libvirtd in them. Descriptor 0 is the locked PID file."""
     os.write(0, b"%d" % os.getpid())
     os.environ["PATH"] = search_path()
     if not Path("/var/lib/libvirt").is_dir():

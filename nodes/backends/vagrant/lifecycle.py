@@ -23,11 +23,11 @@ from nodes.backends.vagrant.settings import Provider, VagrantSettings
 from nodes.backends.vagrant.vagrant_cli import OnProgress, Vagrant, VagrantHost
 
 _RESERVED = "ACKED_VAGRANT_RESERVED"
-"""A command that has reserved the machines sets this variable for its children."""
+"""A command that holds the cluster's lock sets this environment variable for its child processes."""
 _BOOT_S = 600.0
 """An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
-"""How long an agent waits for the harness, which a busy host may delay."""
+"""How long Acked's agent on a machine waits without contact before it heals all faults and exits."""
 _TRY_S = 60.0
 _BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
@@ -56,7 +56,6 @@ class VirtualMachines:
 
     @property
     def hosts(self) -> Hosts:
-        """The machines as SSH hosts."""
         device = settings.DATA_DISK if self.settings.data_disk else LOOP
         return Hosts(
             hosts=tuple(
@@ -69,7 +68,7 @@ class VirtualMachines:
         )
 
     def nodes_file(self) -> str:
-        """Return a file for `--nodes-file`, to be kept in `directory`, that lists the machines as plain hosts."""
+        """Return the content of a `--nodes-file` for these machines. Its paths are relative to `directory`."""
         content = {
             "sudo": True,
             "ssh_config": self.ssh_config.name,
@@ -103,7 +102,7 @@ class VirtualMachines:
         self.known_hosts.write_text(vagrant_cli.render_known_hosts(hosts, keys))
         self.ssh_config.write_text(vagrant_cli.render(hosts, self.known_hosts))
         await together(map(self.wait_for_login, self.settings.names))
-        if not self.complete():  # a later snapshot could include changes that a run left behind
+        if not self.complete():  # take snapshots only once, before any run has changed the machines
             on_progress("taking snapshots for `acked cluster reset`")
             await together(self.power.snapshot(name) for name in self.settings.names)
             (self.directory / _NODES_FILE).write_text(self.nodes_file())
@@ -129,7 +128,8 @@ class VirtualMachines:
         else:
             await self.vagrant.destroy(on_progress)
         with files.explain_write_errors(self.directory):
-            for directory in filter(Path.is_dir, self.directory.iterdir()):  # the settings last, for a retry
+            # Remove the subdirectories first. If that fails, the settings file remains and `down` can be retried.
+            for directory in filter(Path.is_dir, self.directory.iterdir()):
                 shutil.rmtree(directory)
             shutil.rmtree(self.directory)
 
@@ -148,7 +148,7 @@ class VirtualMachines:
             await asyncio.sleep(_BETWEEN_TRIES_S)
 
     async def _host_keys(self, hosts: Sequence[VagrantHost]) -> Mapping[str, Sequence[str]]:
-        """Return the machines' public keys: the box's known key, or the keys that they have at first contact."""
+        """Return the public host keys. If the box came without one, ask each machine and trust its answer."""
         if self.settings.host_key:
             key = await asyncio.to_thread(Path(self.settings.host_key).read_text)
             return {host.name: [key] for host in hosts}
@@ -156,7 +156,6 @@ class VirtualMachines:
         return {host.name: keys for host, keys in zip(hosts, found, strict=True)}
 
     def _error(self, message: str) -> NodeError:
-        """Return an error that also shows the end of each console."""
         lines = [message]
         for name in self.settings.names:
             if tail := self.console(name):

@@ -1,4 +1,4 @@
-"""The machines and the cluster of the backend `vagrant`. They add real power cuts and disk faults to `ssh`."""
+"""The machines and the cluster of the backend `vagrant`: SSH hosts with real power cuts and disk faults."""
 
 import signal
 from collections import Counter
@@ -17,10 +17,10 @@ from nodes.backends.vagrant.lifecycle import VirtualMachines
 
 
 class VagrantMachine(SshMachine):
-    """A virtual machine with all capabilities of `harness.api.capabilities` except `CountsDiskUse`.
+    """A virtual machine, which Acked controls through an agent process on it.
 
-    The hypervisor cuts the power, which ends the agent and all disk and clock faults. Until power is restored,
-    this class answers calls without contacting the agent.
+    A power cut ends the agent and all disk and clock faults. Until power is restored, this class answers calls
+    without contacting the agent.
     """
 
     seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
@@ -125,7 +125,6 @@ class VagrantMachine(SshMachine):
             return self._off or await self._injectors.heal_disk(key)
 
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
-        """Count unwritten sectors for a lying disk, flushes for a slow one, and failed calls for a full one."""
         total = self._earlier_counts + await self._effect_counts()
         return {fault: total[fault.value] for fault in DiskFault}
 
@@ -134,7 +133,7 @@ class VagrantMachine(SshMachine):
             return DiskProbe(**await self._injectors.probe_disk())
 
     async def disk_needs_repair(self) -> bool:
-        """Also return True if the node has exited, because a fault may have damaged ext4's metadata."""
+        """Return True if the disk fails, or if the server has exited, which damaged ext4 metadata can cause."""
         return not await self.alive() or bool((await self.probe_disk()).error)
 
     async def repair_disk(self) -> str:
@@ -150,7 +149,7 @@ class VagrantMachine(SshMachine):
             raise NodeError(f"{self.name} has no power")
 
     async def _before_outage(self) -> None:
-        """Fetch the agent's fault counts, and make an emulated write cache put its flushed writes on the disk."""
+        """Save the agent's fault counts. If a write cache is emulated, write its flushed data to the real disk."""
         with suppress(NodeError):  # the disk is too broken to report its counts
             self._earlier_counts.update(await self._effect_counts())
         if self._caching:

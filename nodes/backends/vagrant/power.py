@@ -11,7 +11,7 @@ from nodes.backends.vagrant import command
 from nodes.backends.vagrant.hypervisor import URI
 
 FRESH = "acked-fresh"
-"""The name of the snapshot that is taken after `up`."""
+"""The name of the snapshot that is taken when a cluster is first started."""
 
 _CALL_S = 120.0
 
@@ -32,11 +32,11 @@ class Power(Protocol):
         """Save a machine's memory and disks, replacing the previous snapshot."""
 
     async def revert(self, name: str) -> None:
-        """Run a machine from its snapshot."""
+        """Revert a machine to its snapshot, and leave it running."""
 
 
 class Libvirt:
-    """Implements `Power` with virsh. `inside` returns the prefix for its command line."""
+    """Implements `Power` with virsh. `inside` returns a command prefix that enters libvirt's namespaces."""
 
     def __init__(self, inside: Callable[[], Sequence[str]]) -> None:
         self._inside = inside

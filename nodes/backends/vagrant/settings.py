@@ -12,11 +12,11 @@ from harness import files
 from harness.errors import DamagedError
 
 PROJECT = Path(__file__).with_name("project").resolve()
-"""The directory of the Vagrantfile. In a checkout it is a link to `vagrant`, and a wheel has a copy."""
+"""The directory of the Vagrantfile: a symlink to `vagrant/` in a Git checkout, and a copy of it in a wheel."""
 
 CONSOLES = "consoles"
 DATA_DISK = "/dev/disk/by-id/virtio-acked-data"
-"""The second disk of a libvirt machine, which holds only the system's data."""
+"""The second disk of a libvirt machine, which holds only the data of the system under test."""
 
 MEMORY_MIB = 384
 
@@ -38,14 +38,14 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
     nodes: int
     provider: Provider
     box: str
-    """An absolute path, a URL or a name."""
+    """The Vagrant box, as an absolute path, a URL or a name."""
     host_key: str = ""
     """The file with the machines' public host key, if the box came with one."""
     emulate: bool = False
     memory_mib: int = MEMORY_MIB
     data_disk: bool = False
     private: bool = False
-    """Whether the machines run under a `PrivateHypervisor`."""
+    """Whether the machines run under Acked's own libvirt daemon instead of the host's."""
     temporary: bool = False
     """Whether the machines are removed when the command that started them ends."""
 
@@ -56,7 +56,6 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The machines' names, in order."""
         return tuple(f"n{number}" for number in range(1, self.nodes + 1))
 
     def environment(self, directory: Path) -> Mapping[str, str]:
@@ -87,7 +86,7 @@ def cluster_directory() -> Path:
 
 
 def address(number: int) -> str:
-    """Return the cluster address that the Vagrantfile gives a machine. Numbers start at 1."""
+    """Return the IP address that the Vagrantfile assigns to a machine. Machine numbers start at 1."""
     return f"192.168.56.{10 + number}"
 
 

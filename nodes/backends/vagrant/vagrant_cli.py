@@ -20,7 +20,7 @@ _COMMA = "%!(VAGRANT_COMMA)"
 _ESCAPES = (("\\n", "\n"), ("\\r", "\r"), (_COMMA, ","))
 
 _SHOWN = frozenset({"info", "output", "success", "warn", "error"})
-"""The channels that report progress. The channel `detail` is too verbose."""
+"""The types of `ui` message that are shown as progress. The type `detail` is too verbose."""
 
 
 class Message(NamedTuple):
@@ -32,7 +32,7 @@ class Message(NamedTuple):
 
 
 def parse_message(line: str) -> Message | None:
-    """Return the message in a line, or None for the output of a program that Vagrant started."""
+    """Parse a line. Return None if it is not a message, such as the output of a program that Vagrant started."""
     time, *rest = line.rstrip("\n").split(",")
     if not time.isdigit() or len(rest) < 2:
         return None
@@ -74,7 +74,7 @@ def _plain(field: str) -> str:
 
 
 class VagrantHost(Struct, frozen=True, kw_only=True):
-    """The SSH login of one virtual machine. `keys` are the files of private keys."""
+    """The SSH login of one virtual machine. `keys` are the paths of its private keys."""
 
     name: str
     address: str
@@ -124,7 +124,7 @@ def render(hosts: Iterable[VagrantHost], known_hosts: Path) -> str:
 
 
 def render_known_hosts(hosts: Iterable[VagrantHost], keys: Mapping[str, Iterable[str]]) -> str:
-    """Return known_hosts for machines whose public keys (`type base64 [comment]`) are given by name."""
+    """Return the content of a known_hosts file. `keys` maps each machine's name to its public keys."""
     lines = (f"{host.known_as} {' '.join(key.split()[:2])}\n" for host in hosts for key in keys[host.name])
     return "".join(lines)
 
@@ -143,7 +143,7 @@ def _host(name: str, options: Mapping[str, list[str]]) -> VagrantHost:
 
 
 SILENCE_S = 1000.0
-"""Vagrant waits silently for up to 900 s while a machine boots."""
+"""How long Vagrant may print nothing before it is stopped. It is silent for up to 900 s while a machine boots."""
 
 OnProgress = Callable[[str], None]
 """Receives progress messages for the user."""
@@ -159,11 +159,9 @@ class Vagrant:
         self._environment = settings.environment(directory)
 
     async def up(self, on_progress: OnProgress) -> None:
-        """Create and provision missing machines, and start those that are off."""
         await self._run(["up"], on_progress)
 
     async def states(self) -> Mapping[str, str]:
-        """Return the state of each machine: running, shutoff, not_created and so on."""
         return states(await self._run(["status"]))
 
     async def ssh_hosts(self) -> Sequence[VagrantHost]:
@@ -190,7 +188,6 @@ class Vagrant:
         await self._run(["snapshot", "restore", "--no-provision", name, FRESH])
 
     async def destroy(self, on_progress: OnProgress) -> None:
-        """Remove all machines, their disks and their networks."""
         await self._run(["destroy", "--force"], on_progress)
 
     async def _run(

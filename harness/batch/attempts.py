@@ -1,7 +1,7 @@
 """Executes a single run of a batch, within the run's time limit and the batch's remaining budget.
 
-Each run is a separate `acked run` process, so a crash or a hang gives only that run the verdict `error`. A
-simulated run is sent to a worker process instead if it needs no directory, or if the workers are on other hosts.
+Each run is a separate `acked run` process, so a crash or a hang does not affect other runs. A simulated run goes
+to a reusable worker process instead if its files need not be kept, or if the batch has remote workers.
 """
 
 import asyncio
@@ -46,15 +46,14 @@ Command = Callable[[Path, Path], Sequence[str]]
 
 
 def acked_run(scenario: Path, directory: Path) -> Sequence[str]:
-    """Return the `acked run` command of a run."""
+    """Return the `acked run` command that runs `scenario` and records it in `directory`."""
     return interpreter.command("-m", "harness", "run", str(scenario), "--json", "--directory", str(directory))
 
 
 class Attempts:
     """Executes runs, without retrying them.
 
-    `hosts` are the command-line options for runs on the user's hosts. If `remote` workers are given, they execute
-    all simulations.
+    `hosts` are command-line options such as `--node`. If `remote` workers are given, they execute all simulations.
     """
 
     def __init__(
@@ -70,10 +69,7 @@ class Attempts:
         self._remote, self._workers = remote is not None, remote or LocalWorkers()
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
-        """Execute a run in `directory`.
-
-        The run is interrupted after `left_s`. If it exceeds its own time limit first, its verdict is `error`.
-        """
+        """Execute a run. It is interrupted after `left_s`, and is an error if it reaches its own limit first."""
         scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
@@ -125,7 +121,7 @@ class Attempts:
     async def _simulate(self, request: SimulationRequest, left_s: float) -> tuple[SimulationReply, bool]:
         """Return the worker's reply, and whether the run hung."""
         hung, failure = False, None
-        # A Dask cluster may queue the run, so the remote worker enforces the time limit.
+        # A remote worker enforces the time limit itself, so that time spent in Dask's queue does not count.
         limit_s = math.inf if self._remote else request.limit_s
         try:
             async with asyncio.timeout(min(limit_s, left_s)):
@@ -190,10 +186,7 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
 
 
 def _revise_reports(directory: Path, summary: RunSummary) -> None:
-    """Rewrite a run's results and report with the verdict that the batch gave it.
-
-    The verdicts differ if the run is a known-bad configuration that lost no writes. Only the batch knows that.
-    """
+    """Make a run's report inconclusive because the run was expected to lose writes but did not."""
     result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))
@@ -201,7 +194,7 @@ def _revise_reports(directory: Path, summary: RunSummary) -> None:
 
 
 def _limit_s(scenario: Scenario) -> float:
-    # The recovery time counts twice: before and after an operator's promotion.
+    # A run may wait for recovery twice: before and after a manual promotion.
     bounds_s = scenario.ready_s + scenario.time_limit_s + 2 * scenario.recovery_s
     bounds_s += scenario.final_power_cut * (2 * scenario.recovery_s + CATCH_UP_S + GRACE_S)
     bounds_s += sum(step.longest_wait_s for step in scenario.faults)
@@ -229,10 +222,9 @@ def _unpack(reply: SimulationReply, directory: Path) -> None:
 def _result(
     scenario: Scenario, directory: Path, job: workers.Job, ended: workers.JobResult, hung: str | None
 ) -> RunResult:
-    """Return the result that a run recorded, or an error if the way its process ended contradicts that result.
+    """Return a run's recorded result. If the process's exit status contradicts it, return an error instead.
 
-    A recorded violation is always kept, whatever happened to the process afterward. The recorded result is also
-    kept if the batch killed the process because of an interrupt or the budget.
+    The exit status is ignored if the run recorded a violation, or if the batch was stopping and killed the run.
     """
     result, why = _recorded(directory)
     cut_short = ended.stopped and not hung
@@ -260,7 +252,6 @@ def _result(
 
 
 def _recorded(directory: Path) -> tuple[RunResult | None, str]:
-    """Return a run's recorded result, or None and the reason."""
     try:
         return msgspec.json.decode((directory / RESULTS_FILE).read_bytes(), type=RunResult), ""
     except FileNotFoundError:

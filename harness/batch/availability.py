@@ -1,10 +1,9 @@
 """Checks which backends, scenarios and faults can run on this host.
 
-A batch runs these checks before it starts, so that a missing prerequisite is reported once instead of by every
-run. `acked doctor` uses the same checks, and fuzzing uses them to leave out unsupported faults.
+A batch runs these checks first, so that a missing prerequisite is reported once instead of by every run.
 
-Each backend is checked in a child process, because `Backend.enter` may move a process into other namespaces
-permanently. The checks never contact the user's hosts or virtual machines.
+A backend provides the machines for a run. Each backend is checked in a child process, because `Backend.enter` may
+permanently change a process's Linux namespaces. The checks never contact the user's hosts or virtual machines.
 """
 
 import asyncio
@@ -122,7 +121,6 @@ def _answer(
 
 
 def _find_missing_servers(scenario: Scenario | None) -> str:
-    """Return installation instructions for the servers that a scenario needs but this host lacks."""
     if scenario is None:
         return ""
     checks = plugins.import_builtin("find-servers")(scenario.system, scenario.settings)
@@ -141,10 +139,10 @@ class _MachineTrial:
         self._refusals: dict[object, str | None] = {}
 
     async def check(self, subject: Subject) -> BackendSupport:
-        """Return whether the backend can run the scenario, or has the capabilities."""
+        """Return whether the backend can run the given scenario, or has the given capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
-        if scenario and assembly.is_endpoints(scenario.backend):  # its setup would write to the database
+        if scenario and assembly.is_endpoints(scenario.backend):  # a check would write to a user's database
             return BackendSupport(None, "the scenario needs a database of your own")
         no_programs = self.backend.no_shell or plugins.implements(self.backend, Backend.new_event_loop)
         if scenario and no_programs and not assembly.can_simulate(scenario.system):
@@ -205,9 +203,9 @@ class _MachineTrial:
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
-    """Return the fuzz target without the faults that its backend cannot inject on this host.
+    """Return the fuzzing options without the faults that their backend cannot inject on this host.
 
-    Raises UsageError if the backend does not work, lacks the system's programs, or cannot inject a `named` fault.
+    Raises UsageError if the backend or the system cannot run here, or if a fault in `named` cannot be injected.
     """
     backend = fuzz_target.backend
     if assembly.is_simulator(backend):

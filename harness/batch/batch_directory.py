@@ -1,10 +1,10 @@
-"""Reads and writes the directory of a batch.
+"""Reads and writes the directory of a batch, which is a set of runs that one command executes.
 
 progress.json                    a BatchRecord: what the batch tests, and its progress
 journal.jsonl                    the journal, with one JournalEntry per line
 acked-files.txt                  the list of files that the batch created
 test_cases/RUN/, RUN.yaml        the directory and the scenario of each run, until they are pruned
-shortest/*.json, *.yaml, *-run/  the record, the scenario file and one run of each shrunk scenario
+shortest/*.json, *.yaml, *-run/  a record, a scenario file and a sample run for each shrunk (minimized) scenario
 failed/*.yaml                    the scenarios that failed
 batch.json, report.html, junit.xml, summary.md    the reports, which are generated from the files above
 """
@@ -62,7 +62,7 @@ def lock(root: Path) -> Iterator[bool]:
 def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> BatchRecord:
-    """Return the record for a new batch. The batch can be resumed only by a suite with the same `identity`."""
+    """Return the record for a new batch. `identity` describes the planned runs, and must match on a resume."""
     harness = metadata.version("acked") + (
         f" at {commit}" if (commit := run_directory.acked_commit()) else ""
     )
@@ -78,10 +78,7 @@ def new_record(
 
 
 def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: str) -> BatchRecord:
-    """Return the `old` record with the limits of the `new` one.
-
-    Raises UsageError if the two records describe different scenarios or different code.
-    """
+    """Return `old`, updated with the options of `new`. Raises UsageError if the scenarios or code have changed."""
     if (old.tested, old.digest) != (new.tested, new.digest):
         raise UsageError(
             f"{directory}: the scenarios, a build, an adapter or Acked have changed since these "
@@ -95,7 +92,7 @@ def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: s
         updated=new.updated,
         budget_s=new.budget_s,
         starts=old.starts + 1,
-        missing=max(old.missing, lost),  # running the missing seeds again might not reproduce a violation
+        missing=max(old.missing, lost),  # a missing run may have had a violation that will not recur
     )
 
 
@@ -150,12 +147,12 @@ def add_run(directory: Path, run: JournalEntry) -> None:
             journal.truncate(path.read_bytes().rfind(b"\n") + 1)
         journal.write(msgspec.json.encode(run) + b"\n")
         journal.flush()
-        if run.summary.directory:  # runs without a directory are numerous and cheap to repeat
+        if run.summary.directory:  # skip fsync for runs that keep no files, which are cheap to repeat
             os.fsync(journal.fileno())
 
 
 def shortest_file(test_case: str, key: str) -> Path:
-    """Return the path of a finding's shrunk scenario, relative to the batch's directory."""
+    """Return the relative path of the shrunk scenario for a finding. `key` identifies the finding's root cause."""
     return Path(SHORTEST, f"{test_case}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
 
 
@@ -178,7 +175,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
-    """Count the distinct runs of planned test cases. A corrupted line may be valid JSON with a wrong name."""
+    """Count the distinct runs. Unplanned test cases are ignored, because they indicate a corrupted line."""
     planned = {test_case.name for test_case in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})

@@ -1,7 +1,8 @@
-"""Computes the result of a batch from its records: the verdict, the test cases and the findings.
+"""Computes the verdict, the test case results and the findings of a batch of runs.
 
-Each suite calls these functions and adds its own details. A *gap* is a reason why the batch as a whole is
-inconclusive, such as a damaged journal. This module also copies the failed scenarios for use with `acked run`.
+A *finding* groups the violations that have the same root cause, which is identified by a *key*. A *known* finding
+is one that the user has chosen to accept. A *gap* is a reason why the whole batch is inconclusive, such as a
+damaged journal. A *probe* is a scenario that measures which copies of a write an acknowledgment waits for.
 """
 
 from collections import defaultdict
@@ -51,7 +52,7 @@ MOST_SEEDS = 10
 def conclude_batch(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
 ) -> BatchResult:
-    """Return the result of a batch. Its verdict is the most severe of the test cases' and the gaps' verdicts."""
+    """Return the result of a batch. Its verdict is the worst test case's, and at best inconclusive after a gap."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
     verdicts = [
@@ -90,7 +91,7 @@ def conclude_batch(
 def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
 ) -> TestCaseResult:
-    """Combine the runs of a test case into one result. The example is a run that has a directory, if possible."""
+    """Combine the runs of a test case into one result, with an example run whose files were kept, if possible."""
     state = state_of(runs, known)
     if not runs:
         return TestCaseResult(
@@ -120,7 +121,7 @@ def conclude_test_case(
 
 
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
-    """Return the summary of a run, leaving out known findings if they would hide another problem."""
+    """Return the summary of a run. If it has other problems besides known findings, list only those problems."""
     summary, rest, verdict = run.summary, causes_except_known(run, known), state_of([run], known).verdict
     if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
         return summary
@@ -166,9 +167,8 @@ def describe_shortest(shortest: ShrunkScenario, directory: Path, home: str = "")
 def gaps_if_nothing_tested(
     fault_scenarios: Mapping[str, str | None], test_cases: Sequence[TestCaseResult]
 ) -> list[str]:
-    """Return a gap if the test cases tested nothing.
+    """Return a gap if no fault scenario was applicable, or if only probes ran and they could measure nothing.
 
-    That is the case if no fault scenario was applicable, or if only probes ran and they could measure nothing.
     `fault_scenarios` maps the name of each test case to its fault scenario.
     """
     if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
@@ -215,10 +215,7 @@ def _gaps(batch: Batch) -> Iterator[str]:
 
 
 def _mixed_builds(batch: Batch) -> Iterator[str]:
-    """Yield a gap for each server whose build changed before the batch was resumed.
-
-    A build on another host is not part of the fingerprint, so the change is visible only in the runs.
-    """
+    """Yield a gap for each server whose build differs between the runs before and after a resume."""
     builds = defaultdict(set)
     for run in batch.runs:
         if server := run.summary.server:
@@ -232,7 +229,6 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
-    """Yield each distinct warning of the runs, the most frequent first."""
     test_cases = defaultdict(list)
     for run in runs:
         for text in (
@@ -250,10 +246,7 @@ _FAILING = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSI
 
 
 def save(result: BatchResult) -> str | None:
-    """Copy an example scenario of each failed test case and finding into the directory `failed`.
-
-    Return the name of that directory, or None if nothing was copied.
-    """
+    """Copy the scenarios of unsuccessful runs into a subdirectory. Return its name, or None if there are none."""
     directory = Path(result.directory)
     test_cases = {
         test_case.name: test_case.example for test_case in result.test_cases if test_case.state in _FAILING
@@ -262,7 +255,7 @@ def save(result: BatchResult) -> str | None:
         *test_cases.values(),
         *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
     )
-    # A test case with a planted bug does not pass if all of its runs passed. Those runs are not copied.
+    # A test case that misses its planted bug is unsuccessful even though its runs passed. Skip such runs.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
     wanted = (directory / TEST_CASES / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]

@@ -1,8 +1,7 @@
-"""Queues the findings of a batch for shrinking, executes the shrinker's runs, and saves each improvement.
+"""Queues the findings of a batch for shrinking, and saves the shortest scenario that reproduces each one.
 
-A finding that can be reproduced in simulation is shrunk there, down to individual operations. Any other finding
-needs a real run for each attempt, so the shrinker only removes faults and shortens the run. Every saved scenario
-has produced a finding with the original key at least once.
+A *finding* is a violation, identified by a *key* that names its root cause. If simulation reproduces the finding,
+the shrinker removes faults and individual operations. Otherwise it only removes faults and shortens the run.
 """
 
 import time
@@ -21,7 +20,7 @@ from harness.scenario import assembly, scenario_file
 from harness.scenario.scenario import SIMULATOR, Scenario
 
 SIMULATED_SEEDS = 3
-"""How many seeds are tried in simulation. A real run's seed does not give the same behavior in simulation."""
+"""The number of seeds with which the shrinker attempts to reproduce a finding in simulation."""
 
 SIMULATED_TRIES = 400
 REAL_TRIES = 20
@@ -54,7 +53,7 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
 
 
 class ShrinkQueue:
-    """The findings that are waiting to be shrunk. The (subject, key) pairs in `shrunk` are never queued."""
+    """The findings that await shrinking. `shrunk` has the system and key of each finding that needs none."""
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
@@ -85,7 +84,6 @@ class ShrinkQueue:
 
 
 def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> ShrunkScenario:
-    """Return the record of a scenario that shows the finding `key`."""
     calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
     return ShrunkScenario(
         key=key,
@@ -132,7 +130,7 @@ class _Trials:
             self._order.save(best, complete=complete, repeated=repeated, repeats=repeats)
 
     def has_time_left(self) -> bool:
-        """Return whether there is time for another run. Up to half of the time is reserved for the repeats."""
+        """Return whether there is time for another run, after reserving time to rerun the final scenario."""
         reserve_s = min(REPEATS * self._run_s, (self._end_s - self._began_s) / 2)
         self._cut_short |= self._left_s() <= reserve_s
         return not self._cut_short
@@ -152,17 +150,14 @@ class _Trials:
         return 0.0 if self._executor.interrupts.stop.is_set() else self._end_s - time.monotonic()
 
     async def _shows(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
-        """Run a scenario. Return whether it shows the finding, or None if time ran out.
-
-        If `keep` is true and the run shows the finding, its directory is kept.
-        """
+        """Return whether a run shows the finding, or None if time ran out. `keep` saves a run that shows it."""
         if (left_s := self._left_s()) <= 0:
             self._cut_short = True
             return None
         if keep:
             retention.discard(Manifest(self._order.batch), self._home)
         with Scratch(self._scratch) as place:
-            # A report contains the path of its directory, so a run to be kept is executed in its final place.
+            # A run's report contains the path of its directory, so the directory cannot be moved afterward.
             directory = self._home if keep else place / "run"
             recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(

@@ -1,9 +1,9 @@
 """Computes the coverage of a run, which guides fuzzing toward cluster states that it has not yet seen.
 
-Coverage is a set of *features*. A feature is a short string, such as
-`stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`. It combines a node event, the
-approximate state of the cluster, and the active faults. Each pair of fault types that were active at the same time
-is also a feature. The fuzzer mutates the scenarios that produced new features.
+Coverage is a set of *features*. Most features are strings with three parts: an event that a node reported, the
+approximate state of the cluster, and the active faults. An example is
+`stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`. Each pair of fault types that were
+active at the same time is also a feature.
 """
 
 import re
@@ -45,7 +45,7 @@ class _Cluster:
             self._ends[event.node] = end
 
     def apply(self, event: NodeEvent) -> str:
-        """Apply an event, and return the event's part of the feature."""
+        """Update the state, and return a description of the event."""
         match event:
             case Elected(node=node, epoch=epoch, cause=cause, heard=heard):
                 rivals = len(self._primaries - {node})
@@ -77,7 +77,6 @@ class _Cluster:
         return type(event).__name__.lower()
 
     def describe(self) -> str:
-        """Return the cluster's part of the feature, which is its approximate state."""
         ends = sorted(self._ends.values(), reverse=True)
         epochs = len({epoch for epoch, _ in ends})
         behind = _rough(ends[0][1] - ends[-1][1]) if ends else "0"
@@ -120,5 +119,4 @@ def _is_active(injection: Injection, at_ns: int) -> bool:
 
 
 def _rough(count: int) -> str:
-    """Return a number's order of magnitude."""
     return "0" if count <= 0 else "1" if count == 1 else "few" if count < 10 else "many"

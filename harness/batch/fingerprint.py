@@ -43,7 +43,6 @@ class Fingerprints:
 
 @functools.cache
 def _installed() -> tuple[str, ...]:
-    """Return Acked's version, and the hash of each package that has a plugin."""
     points = (point for group in plugins.GROUPS for point in plugins.points(group))
     names = {"harness", *(point.module.partition(".")[0] for point in points)}
     specs = filter(None, map(importlib.util.find_spec, sorted(names)))

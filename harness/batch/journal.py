@@ -81,7 +81,7 @@ def recover_violation(
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
-    """Return whether a run found a violation that is either a planted bug or not listed as a known finding."""
+    """Return whether a run found a planted bug, or a violation that the user has not listed in `known`."""
     return entry.summary.verdict is Verdict.FAILED and (
         entry.expects_violation or state_of([entry], known) is TestCaseState.FAILING
     )

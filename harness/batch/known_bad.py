@@ -14,7 +14,7 @@ from harness.verdict import Verdict
 
 
 def check_known_bad_run(run: JournalEntry) -> JournalEntry:
-    """Make a run inconclusive if it is a known-bad configuration and lost no writes. It is then retried."""
+    """Make a run inconclusive if it used a known-bad configuration but lost no writes."""
     return _make_inconclusive(run, run) if run.known_bad_for and not run.summary.lost else run
 
 

@@ -27,13 +27,13 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
     """A finding that does not fail a nightly run."""
 
     finding: str
-    """The key of a root cause, or a prefix of the key that ends before a slash."""
+    """The key that identifies the finding in reports, or a prefix of that key that ends before a slash."""
     issue: str
     reason: str
     test_cases: tuple[str, ...] = ("*",)
     """Glob patterns for the names of the test cases to which the entry applies."""
     loses: bool = False
-    """Whether the entry also permits lost writes. It is explicit because different bugs can share a key."""
+    """Whether the entry also accepts lost writes. A bug that loses writes can share its key with a milder bug."""
 
     def covers(self, test_case: str) -> bool:
         """Return whether the entry applies to a test case."""
@@ -79,7 +79,7 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
 def _key(node: YamlNode) -> str:
     if "*" in (key := fields.text(node)):
         raise InvalidValue(f"{node} has a wildcard; allowed: a key, or its beginning up to a slash")
-    if _RENAMED.match(key):  # an old key matches nothing, so the finding would be reported as gone
+    if _RENAMED.match(key):  # an obsolete key would never match, and the finding would appear to be fixed
         renamed = key.replace("phantoms", "dirty_reads").replace("phantom", "dirty-read")
         raise InvalidValue(f"{node} is a key of Acked 0.2; write {renamed!r}")
     return key.removesuffix("/")

@@ -1,6 +1,7 @@
-"""Defines the records of a batch, and derives the state of a test case from the records of its runs.
+"""Defines the records of a batch of runs, and derives the state of a test case from the records of its runs.
 
-The records are small, and are kept after the directories of the runs have been pruned.
+A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
+has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run.
 """
 
 import math
@@ -37,17 +38,13 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
     mode: str
     backend: str
     rotation: int | None = None
-    """The number of the plan's entry, if the test cases of that entry take turns over several nightly runs."""
+    """The number of the plan entry that defines the test case, if the entry runs only some test cases nightly."""
 
 
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A finished run, as one line of the journal.
-
-    The runner fills in most fields. `PlannedRun.annotate` adds `commit`, `expects_violation` and `known_bad_for`.
-    """
+    """A finished run, as one line of the batch's journal."""
 
     test_case: FileName
-    """The name of the test case that the run belongs to."""
     started: Moment
     """The time at which the first attempt started."""
     seconds: float
@@ -57,11 +54,11 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hung: bool = False
     """True if the run was stopped at its time limit."""
     generated: bool = False
-    """True if the run's purpose was `Purpose.FUZZING`."""
+    """True if the fuzzer generated the scenario."""
     expects_violation: bool = False
-    """True if a violation was expected because the run tests Acked itself. Such a violation is not a finding."""
+    """True if the run tests Acked itself with a planted bug. Its violations are not reported as findings."""
     known_bad_for: str = ""
-    """The fault scenario for which this run is the known-bad configuration, if any."""
+    """The name of the fault scenario, if the run's mode is unsafe under that scenario and must lose writes."""
     features: tuple[str, ...] = ()
     """The coverage that guides fuzzing."""
     digest: str = ""
@@ -76,7 +73,7 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     command: str = NIGHTLY
     plan: str = ""
     digest: str = ""
-    """A hash of the suite's definition, which must be unchanged for the batch to resume."""
+    """A hash of the batch's definition, which must be unchanged for the batch to resume."""
     tested: str = ""
     """The fingerprint of the code under test."""
     harness: str
@@ -162,7 +159,7 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 
 
 def loses(run: JournalEntry, key: str) -> bool:
-    """Return whether the violation with this key lost writes. An unattributed loss counts for every violation."""
+    """Return whether the violation with this key lost writes. A loss without a cause is attributed to all keys."""
     summary = run.summary
     losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)

@@ -1,10 +1,10 @@
 """Deletes the directories of old runs, to keep a results directory within limits of age and size.
 
-When space is short, runs that passed are deleted first. Next come older runs with the same problem as a newer run,
-then the examples of known findings, and finally the newest example of every other problem. Within each of these
-groups, the oldest run is deleted first.
+When space is short, runs that passed are deleted first. The next to go are runs that show the same problem as a
+newer run, then runs with only known (accepted) findings, and finally all others. Within each group, the oldest run
+is deleted first.
 
-A directory is deleted only if no command is using it and its manifest (`harness.files`) lists all of its files.
+A directory is deleted only if it is not in use and its *manifest*, the list of files Acked created, covers it.
 """
 
 import functools
@@ -38,7 +38,7 @@ class KeptRun(Struct, frozen=True, kw_only=True):
     """The run's verdict, or `inconclusive` if the run recorded none."""
     size_bytes: int
     failure: str = ""
-    """The test case and the keys of the violations. Runs with the same value show the same problem."""
+    """The test case and the root causes of the violations. Runs with the same value show the same problem."""
     only_known: bool = False
     """Whether all of the run's violations are known findings."""
 
@@ -105,10 +105,7 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 
 
 class Pruner:
-    """Tracks the directories of the runs below `root`, and deletes those that exceed the policy's limits.
-
-    A batch directory that the user has copied is never pruned.
-    """
+    """Tracks the runs below `root`, and deletes those that exceed the policy's limits. Copies are never pruned."""
 
     def __init__(
         self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), kept: Iterable[KeptRun] = ()
@@ -149,7 +146,7 @@ class Pruner:
             return (now - run.started).total_seconds() >= limit_s
 
         def expired(run: KeptRun) -> bool:
-            return too_old(run) or run.size_bytes > policy.size_bytes  # it would push out all others
+            return too_old(run) or run.size_bytes > policy.size_bytes
 
         for run in list(
             choose_runs_to_delete(self.kept.values(), expired=expired, most_bytes=policy.size_bytes)
@@ -177,7 +174,7 @@ class Pruner:
 
 
 def is_uneventful(run: JournalEntry) -> bool:
-    """Return whether a run had no violation, error or retry, and no loss beyond what is known to be permitted."""
+    """Return whether a run had no violation, error or retry, and lost only writes that its mode may lose."""
     summary = run.summary
     unexplained = (summary.lost or 0) > (summary.permitted or 0)
     return (
@@ -211,7 +208,7 @@ def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
         if directory.is_dir() and any(directory.iterdir()):
             if Manifest(directory).original:
                 remove(directory)
-            elif not batch.foreign(directory):  # a worker sent the files, so the batch's manifest has them
+            elif not batch.foreign(directory):  # files from a worker are listed in the batch's manifest
                 batch.remove(directory)
         if not any(directory.glob("*")):
             for suffix in ("", ".stdout", ".stderr", *[".yaml"] * scenario):

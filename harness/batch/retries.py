@@ -1,8 +1,8 @@
 """Retries a run on real machines once if it was inconclusive or ended with an error.
 
-If the retry passes, the run is marked as flaky. Both attempts are kept. A retry cannot hide a bug in the system
-under test, because a run is never retried after a violation, or after a loss that is not known to be permitted.
-A fuzzing run is retried only after CPU starvation, because the fuzzer can simply use another seed.
+If the retry passes, the run is marked as flaky. Both attempts are kept. So that a retry cannot hide a bug, a run
+is never retried if it found a violation or lost writes without a permitted cause. A fuzzing run is retried only
+if the host was starved of CPU.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ class Retries:
         """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run. A retry runs alone if the first attempt was starved of CPU or there is no budget."""
+        """Execute a run. A retry runs alone after CPU starvation, and also if the batch has no time limit."""
         task = asyncio.create_task(self._executor.make(planned, directory, self._budget.left_s))
         self._first_tries.add(task)
         task.add_done_callback(self._first_tries.discard)
@@ -103,7 +103,7 @@ def _shortage(directory: Path) -> StarvationPeriod | None:
 
 
 def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:
-    """Yield the intervals in which an injection, a heal or the recovery failed, or else the whole run."""
+    """Yield the interval of each failed injection, heal or recovery. If there are none, yield the whole run."""
     try:
         injections = json_lines.read_record(directory / RESULTS_FILE, RunResult).injections
         state = run_state.read(directory)

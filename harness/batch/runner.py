@@ -1,7 +1,6 @@
-"""The main loop of a batch, which executes a suite's runs in parallel and shrinks their findings.
+"""The main loop of a batch, which executes runs in parallel and shrinks the scenarios that find violations.
 
-The policies are in other modules: `suite.Budget` divides the time, `journal` lets a batch resume, `retries`
-repeats inconclusive runs, and `counterexamples` shrinks findings.
+A *suite* supplies the runs. A *finding* is a violation, identified by a *key* that names its root cause.
 """
 
 import asyncio
@@ -51,7 +50,7 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
     shrink: float = 0.0
     """The fraction of the budget that shrinking may use."""
     shrunk: Collection[tuple[str, str]] = ()
-    """The subject and the key of each finding that does not need to be shrunk."""
+    """The system and the key of each finding that does not need to be shrunk."""
     pruner: Pruner | None = None
     """Deletes old runs. If it is None, nothing is pruned."""
 
@@ -91,7 +90,7 @@ class Runner:
                     del self._tasks[task]
                     try:
                         task.result()
-                    except (AckedError, OSError) as error:  # the other runs still heal their faults
+                    except (AckedError, OSError) as error:  # let the other runs finish and heal their faults
                         self._journal.failure = self._journal.failure or str(error)
                 if self._budget.spent_s - self._journal.saved_s >= SAVE_EVERY_S:
                     self._journal.save()
@@ -105,7 +104,7 @@ class Runner:
         return self._journal.close(interrupted=self._executor.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
-        """Start a task for each free job: shrinking if the budget allows it now, and otherwise the next run."""
+        """Start tasks until `jobs` are running. Each task shrinks a finding or executes the next run."""
         while len(self._tasks) < (jobs := self._settings.jobs):
             busy = set(filter(assembly.is_exclusive, self._tasks.values()))
             planned = self._next = self._next or self._resume(busy)
@@ -157,7 +156,7 @@ class Runner:
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
-            await asyncio.wait(earlier)  # shrink the lowest seed with a finding, whichever run ends first
+            await asyncio.wait(earlier)  # a lower seed with the same finding should be the one that is shrunk
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)
             shown = await self._executor.make(kept, directory, self._budget.left_s)

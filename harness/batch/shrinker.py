@@ -1,9 +1,8 @@
 """Shrinks a failed run to the fewest faults and operations that still cause the violation.
 
-The shrinker first turns the run's operations into a script (`harness.scenario.workloads.script`), so that it can
-drop any operation while the others keep their times. It simulates each smaller scenario, and keeps the scenario
-if it still shows a cause with the same key. A real run takes seconds and never repeats exactly, so for real runs
-the shrinker only removes faults and shortens the run.
+The shrinker first turns the run's operations into a script with fixed times, so that it can drop any operation
+without moving the others. It simulates each smaller scenario, and keeps it if the violation recurs with the same
+root cause. A real run is slow and never repeats exactly, so there it only removes faults and shortens the run.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -23,10 +22,10 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep, Scenario
 
 TAIL_S = 0.2
-"""The shrinker stops shortening a run when the next step would remove no more than this."""
+"""The smallest number of seconds by which the shrinker attempts to shorten a simulated run."""
 
 REAL_TAILS_S = (1, 4, 16, 64)
-"""Candidates for how long a shrunk real run continues after its last fault begins, tried in this order."""
+"""Candidates for the number of seconds that a shrunk real run continues after its last fault begins."""
 
 SCRIPT = "script"
 
@@ -40,7 +39,7 @@ class Trials(Protocol):
         """Return whether there is time for another run."""
 
     async def fails(self, scenario: Scenario) -> bool:
-        """Run a scenario, and return whether it shows the finding."""
+        """Run a scenario, and return whether it reproduces the violation."""
 
     async def record(self, scenario: Scenario) -> Path:
         """Simulate a scenario, and return the directory of its recording."""
@@ -61,9 +60,8 @@ async def minimize(
 ) -> tuple[T, ...]:
     """Return a subsequence of the failing `items` that still fails, but would not fail without any one item.
 
-    This is delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002). It
-    takes O(n²) tries at worst, and O(log n) when few items matter. It calls `spend` before each try, and stops
-    early when `spend` returns False.
+    This is Zeller and Hildebrandt's delta debugging. It calls `spend` before each attempt, and stops early if
+    `spend` returns False.
     """
     kept = tuple(items)
     if kept and spend() and await fails(()):
@@ -122,7 +120,6 @@ class _Shrinker:
         return self._left >= 0 and self._trials.has_time_left()
 
     async def _fails(self, scenario: Scenario) -> bool:
-        """Run a scenario. It becomes the best so far if it shows the same cause."""
         if failed := await self._trials.fails(scenario):
             self.best = scenario
         return failed
@@ -132,20 +129,18 @@ class _Shrinker:
         await minimize(self.best.faults, self._fails_with, self._spend)
 
     async def _fails_with(self, few: tuple[FaultStep, ...]) -> bool:
-        """Try a subset of the steps. A subset is invalid if one of its steps targets a dropped step's nodes."""
+        """Run a subset of the fault steps, unless one of them refers to a step that was dropped."""
         dropped = {f"${step.bind}" for step in self.best.faults if step not in few}
         valid = dropped.isdisjoint(step.target for step in few)
         return valid and await self._fails(replace(self.best, faults=few))
 
     async def _cut_script(self) -> None:
-        """Shorten the run, first by half and then by ever smaller amounts."""
         cut_s = self.best.time_limit_s / 2
         while cut_s > TAIL_S and self._spend():
             shorter = await self._fails(_ending(self.best, round(self.best.time_limit_s - cut_s, 3)))
             cut_s = min(cut_s, self.best.time_limit_s / 2) if shorter else cut_s / 2
 
     async def _simplify(self) -> None:
-        """Drop settings, use fewer nodes, and round the times of faults."""
         for name in sorted(self.best.settings.keys() - {BUG}):
             await self._try(settings={key: value for key, value in self.best.settings.items() if key != name})
         await self._try(nodes=min(3, self.best.nodes))
@@ -162,9 +157,9 @@ class _Shrinker:
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     """Return two scenarios that list the recorded operations as a script, or none if no client started.
 
-    In the first scenario, each fault names the nodes that it was injected on, so no fault depends on an earlier
-    one. However, the harness then no longer queries the nodes' roles, which can change the run. The second
-    scenario therefore leaves the faults unchanged.
+    In the first scenario, each fault targets the nodes on which it was actually injected, which makes the faults
+    independent. That scenario omits the queries for the nodes' roles, and so may behave differently from the
+    original. The second scenario is a fallback that leaves the faults unchanged.
     """
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:
@@ -222,7 +217,7 @@ def _without_waits(
 
 
 def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
-    """Yield the script's entry for each call as the workload requested it, before a client chose a node."""
+    """Yield a script entry for each client call in a recorded history."""
     decode = msgspec.json.Decoder(Line).decode
     with path.open("rb") as file:
         for call in (decode(line) for line in file if b'"call":' in line):
@@ -241,7 +236,6 @@ def _with_calls(scenario: Scenario, calls: tuple[Mapping[str, Any], ...]) -> Sce
 
 
 def _ending(scenario: Scenario, at_s: float) -> Scenario:
-    """Return the scenario shortened to end at `at_s`."""
     calls = [call for call in _calls(scenario) if call["at"] < at_s]
     faults = tuple(step for step in scenario.faults if step.at_s < at_s)
     options = {**scenario.workload_options, "calls": calls, "until": at_s}

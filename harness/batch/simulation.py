@@ -43,7 +43,7 @@ class SimulationRequest(Struct, frozen=True, kw_only=True):
 
 
 class SimulationReply(Struct, frozen=True, kw_only=True):
-    """A simulated run, with its coverage, the hash of its recording, and its files by path."""
+    """The result of a simulated run, with its fuzzing coverage, the hash of its recording, and its files."""
 
     summary: RunSummary
     features: tuple[str, ...] = ()
@@ -69,7 +69,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run, and exit the process at the time limit. The batch cannot kill a remote worker that hangs."""
+    """Simulate a run, and exit the process if it hangs. This is for remote workers, which Acked cannot kill."""
     faulthandler.dump_traceback_later(request.limit_s, exit=True)
     try:
         return simulate(request)
@@ -122,7 +122,7 @@ def serve() -> None:
     """Answer the requests on standard input until it ends."""
     requests = sys.stdin.buffer
     with os.fdopen(os.dup(1), "wb") as replies:
-        os.dup2(2, 1)  # a plugin may print
+        os.dup2(2, 1)  # keep anything that a plugin prints out of the replies
         while size := int.from_bytes(requests.read(LENGTH_BYTES)):
             replies.write(frame(simulate(msgspec.json.decode(requests.read(size), type=SimulationRequest))))
             replies.flush()

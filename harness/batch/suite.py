@@ -1,6 +1,6 @@
-"""Defines the interface between the runner and a suite, which is the source of a batch's runs.
+"""Defines `Suite`, which supplies the runs of a batch, and `Budget`, which divides the batch's time.
 
-This module also has the simplest suite, a fixed list of runs, and the time budget of a batch.
+A *finding* is a violation with a distinct root cause. *Shrinking* minimizes the scenario that produced a finding.
 """
 
 import contextlib
@@ -50,7 +50,7 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """What the runner needs to know about a run. A suite that needs more data defines a subclass."""
 
     name: str
-    """The name of the run and of its directory. Within a batch, one name always means the same scenario."""
+    """The name of the run and of its directory. After a resume, the same name must denote the same scenario."""
     test_case: str
     """The name of the test case that the run belongs to."""
     scenario: Scenario
@@ -60,7 +60,7 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     recording: RecordingPolicy = RecordingPolicy.KEEP
     """What happens to the recorded files."""
     subject: str | None = ""
-    """Each finding is shrunk once per subject. An empty string means the system, and None disables shrinking."""
+    """The system name for grouping findings. "" means the scenario's system, and None disables shrinking."""
     due: bool = True
     """If true, the run takes priority over shrinking when time is short."""
     limit_s: float | None = None
@@ -69,7 +69,7 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """If set, the scenario is not run, and the result is "skipped" with this reason."""
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
-        """Return the run's journal entry with the data of a subclass added. This precedes any retry."""
+        """Return the run's journal entry. A subclass can override this method to add its own data."""
         return entry
 
     def announce(self) -> str:
@@ -81,11 +81,11 @@ RunT = TypeVar("RunT", bound=PlannedRun)
 
 
 class Suite(Protocol):
-    """A source of runs. To resume a batch, the runner replays the results in the journal to a new suite."""
+    """A source of runs. When a batch resumes, the results of its earlier runs are replayed to a new instance."""
 
     @property
     def scenarios(self) -> Sequence[Scenario]:
-        """Representative scenarios, which cover all systems and backends of the suite and identify it."""
+        """Sample scenarios that cover all of the suite's systems and backends. They must not change on resume."""
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return a run that needs none of the `busy` backends, or None if there is none for now.
@@ -144,7 +144,6 @@ def _test_case(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalE
 
 
 def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
-    """Yield a gap for each seed that gave two different simulations of a test case."""
     digests: dict[tuple[str, int], set[str]] = {}
     for run in made:
         if run.digest and not run.summary.interrupted:
@@ -178,8 +177,8 @@ class Budget:
     def slice_s(self, findings: int, *, jobs: int, run_is_due: bool, more_runs: bool) -> float:
         """Return the time allowed for shrinking the first of the waiting findings, or 0 if it must wait.
 
-        A run that is due has priority until only the time for shrinking remains. If there are `more_runs`, one
-        slice is reserved for a finding that they may produce.
+        If `run_is_due`, shrinking waits until the batch has no more time left than shrinking may still use. If
+        there are `more_runs`, some time is reserved for one further finding.
         """
         left_s = self.left_s
         allowed_s = min(left_s, self._share_s - self.shrinking_s)
@@ -190,7 +189,7 @@ class Budget:
 
     @contextlib.contextmanager
     def reserve(self, slice_s: float) -> Iterator[None]:
-        """Reserve a slice while a finding is shrunk, and afterward charge only the time actually used."""
+        """Reserve `slice_s` seconds while a finding is shrunk. Afterward, charge only the time actually used."""
         began_s, reserved_s = self._clock(), slice_s if math.isfinite(slice_s) else 0.0
         self.shrinking_s += reserved_s
         try:

@@ -53,7 +53,7 @@ class LocalWorkers:
         self._errors = self._scratch.path / "stderr"
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. Canceling kills its worker."""
+        """Simulate a run. If the call is canceled, the worker is killed."""
         self._idle = [worker for worker in self._idle if worker.returncode is None]
         for _ in range(MAX_WORKER_CRASHES):
             worker = self._idle.pop() if self._idle else await self._start()
@@ -139,10 +139,7 @@ class DaskWorkers:
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """A command, and the files that receive its output.
-
-    After `limit_s` the job is asked to stop, and `grace_s` later it is killed.
-    """
+    """A command with its output files. It is asked to stop after `limit_s`, and is killed `grace_s` later."""
 
     argv: tuple[str, ...]
     stdout: Path
@@ -152,7 +149,7 @@ class Job(Struct, frozen=True, kw_only=True):
 
 
 class JobResult(Struct, frozen=True, kw_only=True):
-    """How a job ended. A negative `returncode` is a signal. `stopped` means a timeout or an interrupt."""
+    """How a job ended. `stopped` is true if a timeout or the user's interrupt stopped it."""
 
     returncode: int
     stopped: bool
@@ -171,9 +168,9 @@ async def run(job: Job, interrupts: Interrupts) -> JobResult:
         timed_out = stopped and not interrupts.stop.is_set()
         if stopped:
             with contextlib.suppress(ProcessLookupError):
-                process.terminate()  # not SIGINT, which the children of a background process ignore
+                process.terminate()  # SIGINT is ignored if a shell started Acked in the background
             await _wait(process, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
-            _kill_group(process)  # a job that the signal ended may have left children
+            _kill_group(process)  # the job may have left child processes behind
     finally:
         returncode = await kill(process)
     return JobResult(returncode=returncode, stopped=stopped, timed_out=timed_out)

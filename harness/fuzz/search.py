@@ -1,9 +1,9 @@
-"""The suite of `acked fuzz`, which chooses scenarios by a coverage-guided search and summarizes their results.
+"""Chooses the scenarios of `acked fuzz` by a coverage-guided search, and summarizes their results.
 
-The seeds run in rounds of a fixed size. The scenario of a seed depends only on the seed, the fuzz target, and the
-results of all earlier rounds except the most recent one. The number and speed of the workers therefore never
-affect which scenarios are generated. The most recent round is excluded so that workers need not wait for its
-slowest run.
+Coverage is a set of *features*, which are strings that describe the cluster states that a run reached.
+
+The seeds run in rounds of a fixed size. To be independent of the workers' timing, round N uses only the coverage
+from rounds up to N - 2. Round N - 1 is excluded so that the workers need not wait for its slowest run.
 """
 
 import re
@@ -45,7 +45,7 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
 
 
 class Fuzzing:
-    """A suite that runs `limit` seeds, starting at `first`. If `limit` is None, it runs until the budget is spent.
+    """Supplies the runs for `limit` seeds, starting at `first`. If `limit` is None, it runs until time is up.
 
     If the user named `modes`, each mode is a test case and needs a conclusive run. Otherwise all seeds form one
     test case.
@@ -85,7 +85,7 @@ class Fuzzing:
         result = replace(
             result,
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
-            confidence={},  # it would be overstated, because runs without a directory omit their caveats
+            confidence={},  # discarded runs do not record their caveats, so a bound would be overstated
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
                 Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
@@ -113,7 +113,7 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     for run in (each for each in runs if each.summary.verdict is verdict):
         summary = run.summary
         key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
-        if "/" not in key:  # without a clause, the key names only the check
+        if "/" not in key:  # such a key names only the checker, so group by the headline instead
             key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda each: (each[0][0], -len(each[1]))):
@@ -142,13 +142,13 @@ ROUND: Final = 40
 """The number of runs in a round."""
 
 MUTATED: Final = 0.4
-"""The fraction of runs that mutate an earlier scenario that produced a new feature."""
+"""The fraction of runs that are mutations. Only scenarios that produced a new feature are mutated."""
 
 TWICE: Final = 20
 """On average, one in this many runs is simulated twice, to check that the simulation is deterministic."""
 
 MOST_FAULTS: Final = 8
-"""A scenario with more faults is not mutated, because the result would be hard to understand."""
+"""A scenario with more faults than this is not mutated, because the result would be hard to understand."""
 
 
 class Search:

@@ -25,8 +25,7 @@ Otherwise, the remainder of yesterday's budget would take the place of today's c
 def nightly_runs_in(root: Path) -> list[Path]:
     """Return the directories in `root` that have the readable record of a nightly run, oldest first.
 
-    `latest` is always ignored, because `scp -r` and artifact stores turn that link into a copy of the newest
-    nightly run.
+    The link `latest` is ignored by name, because tools such as `scp -r` turn it into a real directory.
     """
     found = [
         (record.started, directory)
@@ -93,7 +92,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
             return
         for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
-        # The record is deleted near the end, because an interrupted deletion cannot be continued without it.
+        # Delete the progress file and the list of files last. They are needed to resume an interrupted deletion.
         for path in sorted(
             directory.iterdir(), key=lambda path: (path.name == files.FILE, path.name == PROGRESS_FILE)
         ):
@@ -104,10 +103,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
 
 
 def _make_room(directory: Path) -> BatchRecord | None:
-    """Create a nightly run's directory if needed, and return its record, or None if the directory is new.
-
-    Raises UsageError if the directory contains anything other than a nightly run.
-    """
+    """Create the directory if needed, and return its existing record. Raises UsageError for foreign contents."""
     record = batch_directory.record_in(directory)
     of_nightly_run = record is not None and record.command == NIGHTLY
     filled = any(path.name != files.FILE for path in directory.glob("[!.]*"))
@@ -129,6 +125,6 @@ def _unfinished(root: Path, new: BatchRecord) -> str | None:
 
 
 def _new_name(root: Path, now: datetime) -> str:
-    """Return an unused name based on the time. New seeds derive from the name, so the date alone is not enough."""
+    """Return an unused name. It includes the time of day, because seeds derive from it and must not repeat."""
     names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
     return next(name for name in names if not (root / name).exists())

@@ -1,6 +1,7 @@
 """Accumulates the history of nightly runs: the open findings, and the latest state of each test case.
 
-The schedule, the verdict and the history page all use this history, so they always agree about a finding.
+A *finding* is a violation, identified by a *key* that names its root cause. It stays *open* until a later nightly
+run repeats the failing seed without that violation. A *known* finding is one that the user has chosen to accept.
 """
 
 import itertools
@@ -25,7 +26,7 @@ from harness.scenario.builtin.matrix import seed_of
 
 
 class OpenFinding(Struct, frozen=True, kw_only=True):
-    """A finding in one test case. It is closed when a later nightly run checks its seed and does not find it."""
+    """A finding that is still open in one test case."""
 
     seed: int
     """A seed that showed the finding. A seed that lost writes is preferred."""
@@ -48,14 +49,14 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     known: tuple[KnownFinding, ...] = ()
     damaged: tuple[str, ...] = ()
     repeated: dict[str, set[int]] = {}
-    """The seeds that had a conclusive run. New seeds are omitted, because they cannot close an earlier finding."""
+    """The seeds that had a conclusive run, except for seeds that were newly generated for that nightly run."""
     tested_at: dict[str, float] = {}
     states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
     lost: dict[str, bool] = {}
-    """The test cases that have ever lost writes, each with whether the contract permitted all of these losses."""
+    """The test cases that have ever lost writes. The value is true if the mode permitted all of the losses."""
     measured: dict[tuple[str, str], int] = {}
-    """The fewest copies that an acknowledgment waited for when last measured, by test case and kind of copy."""
+    """How many copies an acknowledgment waited for in the latest measurement, by test case and kind of copy."""
     open: dict[tuple[str, str], OpenFinding] = {}
     """The open findings, by test case and key."""
     shortest: tuple[tuple[str, ShrunkScenario], ...] = ()
@@ -101,10 +102,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         }
 
     def may_wait(self, test_case: str) -> bool:
-        """Return whether a rotating test case may be left out of a nightly run.
-
-        It must run if it has an open finding, or if it last failed, had an error or was inconclusive.
-        """
+        """Return whether a test case may be left out: it has no open finding and no problem in its last result."""
         wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
         return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
 

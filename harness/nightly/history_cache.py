@@ -38,10 +38,7 @@ class _Entry(Struct, frozen=True, kw_only=True):
 def recall_and_prune(
     nightly_runs: Sequence[Path], plan: NightlyPlan, now: datetime
 ) -> tuple[NightlyHistory, Pruner]:
-    """Prune all `nightly_runs`, and return the history of all but the last, together with the pruner.
-
-    The caller must hold the lock on the results directory.
-    """
+    """Prune the `nightly_runs`, whose parent must be locked. Return the history before the last, and a pruner."""
     *before, current = nightly_runs
     root, earlier, entries = current.parent, NightlyHistory(), {}
     cached = _load(root / FILE)
@@ -76,7 +73,7 @@ def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHis
 
 
 def _load(path: Path) -> dict[str, _Entry]:
-    """Return the cached entries by their stamp. zlib's checksum detects damage that msgpack would accept."""
+    """Return the cached entries. The file is compressed because zlib's checksum detects corruption."""
     with contextlib.suppress(OSError, zlib.error, msgspec.DecodeError):
         if path.is_file():
             return msgspec.msgpack.decode(zlib.decompress(path.read_bytes()), type=dict[str, _Entry])

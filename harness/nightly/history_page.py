@@ -1,4 +1,4 @@
-"""Writes the history page of a plan, with a row for each test case and a column for each nightly run.
+"""Writes the history page, which has a row for each test case and a column for each nightly run.
 
 The page is `index.html` in the results directory. It links only to reports, because the other files of a run
 can contain secrets and must not be published with it.
@@ -36,7 +36,7 @@ class CaseResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: TestCaseState
     headline: str
     commit: str = ""
-    """The commit of the system under test. It is empty unless the plan names the system's `source`."""
+    """The commit of the system under test, or an empty string if it is unknown."""
     runs: tuple[str, ...] = ()
     """The directories of the runs that have this state. They may have been deleted."""
 
@@ -51,7 +51,7 @@ class NightlyRunColumn(Struct, frozen=True, kw_only=True):
 
 
 class _NightlyRun(NamedTuple):
-    """A nightly run on the page. `unresolved` has the test case and key of each finding still open after it."""
+    """A nightly run on the page. `unresolved` has the findings that had not yet been shown to be fixed."""
 
     directory: Path
     history: NightlyHistory
@@ -62,7 +62,7 @@ class _NightlyRun(NamedTuple):
 
 
 class _Regression(NamedTuple):
-    """When a test case began to fail. `may_be_older` is true if the last good run did not use a failing seed."""
+    """When a test case began to fail. `may_be_older` is true if `last_good` ran none of the seeds that failed."""
 
     last_good: _NightlyRun | None
     first_bad: _NightlyRun
@@ -155,9 +155,8 @@ def _link(nightly_run: Path, *below: str) -> str | None:
 def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression | None:
     """Return when a test case began to fail, or None if it is not failing. The `nightly_runs` come newest first.
 
-    A nightly run is good only if the test case passed and had no open violation. An error, or a pass without the
-    failing seed, is neither good nor bad. A nightly run that showed a currently open violation is bad, even if the
-    violation was listed as a known finding at the time.
+    A nightly run is bad if the test case failed in it, or showed a violation that is still unresolved today. It is
+    good if the test case passed and had no unresolved violation. Any other nightly run is skipped.
     """
     current = {finding for finding in nightly_runs[0].unresolved if finding[0] == name}
     if not current:

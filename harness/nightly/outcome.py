@@ -1,4 +1,8 @@
-"""Computes the result of a nightly run: its verdict, its findings, and the changes since the previous one."""
+"""Computes the result of a nightly run: its verdict, its findings, and the changes since the previous one.
+
+A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
+has chosen to accept. A *gap* is a reason why the whole nightly run is inconclusive.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -33,13 +37,13 @@ from harness.verdict import Verdict
 
 
 class TestCaseOutcome(TestCaseResult, frozen=True, kw_only=True):
-    """The result of a test case in one nightly run. Its `group` is the plan's name for the system."""
+    """The result of a test case in one nightly run. Its `group` is the name of the system."""
 
     rotation: int | None = None
     last_run: datetime | None = None
     """When the test case last ran, whether in this nightly run or an earlier one."""
     missed_seeds: tuple[int, ...] = ()
-    """The fixed seeds that did not run. It is empty for a planted bug, which stops running once it is found."""
+    """The seeds that should run every night but did not. It is empty for a test case with a planted bug."""
     build: str
     """The name, version and commit of the system that was tested."""
 
@@ -81,11 +85,7 @@ class NightlyChange(Struct, frozen=True):
 
 
 class NightlyResult(BatchResult, frozen=True, kw_only=True):
-    """The result of a nightly run. Known findings do not affect the verdict.
-
-    `confidence` has an entry for each test case that ran. `writes`, `lost` and `failovers` are the totals of these
-    entries.
-    """
+    """The result of a nightly run. `writes`, `lost` and `failovers` are totals over its test cases."""
 
     test_cases: tuple[TestCaseOutcome, ...]
     findings: tuple[NightlyFinding, ...]
@@ -173,7 +173,7 @@ def _test_case(
 
 
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
-    """Mark the rotating test cases that did not run as waiting, if another test case in their rotation ran."""
+    """Mark a test case as waiting if it did not run because it takes turns with other test cases that did."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
     turning = {
         test_case.rotation for test_case in test_cases if test_case.runs and test_case.state not in unmade
@@ -188,7 +188,7 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
 
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
-    """Yield a gap for each test case that passed only because its failing seed was not run again."""
+    """Yield a gap for each test case that passed without repeating a seed that failed previously."""
     passing = {test_case.name for test_case in test_cases if test_case.state.verdict is Verdict.PASSED}
     for (test_case, key), each in after.unresolved().items():
         if test_case in passing:
@@ -196,7 +196,6 @@ def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) 
 
 
 def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
-    """Yield a gap for each system whose test cases tested nothing."""
     scenarios = {test_case.name: test_case.scenario for test_case in nightly_run.record.test_cases}
     for system in dict.fromkeys(test_case.group for test_case in test_cases):
         for gap in conclusion.gaps_if_nothing_tested(
@@ -230,10 +229,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
 
 
 def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> KnownOutcome:
-    """Return whether a known finding still occurs.
-
-    It no longer occurs only if all of its test cases had conclusive runs, including the seeds that had shown it.
-    """
+    """Return whether a known finding still occurs. It counts as gone only if its failing seeds were retested."""
     if any(
         entry_for([entry], cause.key, run.test_case) for run in nightly_run.runs for cause in violations(run)
     ):
@@ -253,7 +249,7 @@ def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> Kn
 def _first_losses(
     nightly_run: Batch, before: NightlyHistory, after: NightlyHistory
 ) -> Iterator[NightlyChange]:
-    """Yield a change for a test case's first loss, even a permitted or known one, and its first forbidden loss."""
+    """Yield a change when a test case loses writes for the first time, or first has a forbidden loss."""
     for test_case, runs in by_test_case(nightly_run.runs).items():
         if after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
@@ -314,7 +310,6 @@ def _changes(
 
 
 def _sections(result: NightlyResult) -> Iterator[Section]:
-    """Yield the report sections for changes, absent known findings, and test cases or seeds that did not run."""
     if result.previous:
         changes = tuple(each.sentence for each in result.changes)
         yield Section(f"Changes since {result.previous}", changes or ("None.",))

@@ -62,7 +62,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     expects_violation: bool = False
     """Whether the test case has a planted bug. It then passes as soon as one seed finds a violation."""
     known_bad_for: str = ""
-    """The fault scenario for which this test case is the known-bad configuration, if any."""
+    """The name of the fault scenario, if the test case's mode is unsafe under it and must lose writes."""
 
     def scenario_of(self, seed: int) -> Scenario:
         """Return the scenario of a seed."""
@@ -106,7 +106,7 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
     test_cases: tuple[PlannedTestCase, ...]
 
     def made(self, record: BatchRecord) -> bool:
-        """Return whether a nightly run belongs to this plan, by name. A plan prunes only its own nightly runs."""
+        """Return whether a nightly run was started from a plan with the same name as this one."""
         return record.plan == self.name
 
     def fit_to_host(self) -> "NightlyPlan":
@@ -187,11 +187,11 @@ _ATTRIBUTES = {
     **{key: f"{key}_s" for key in ("budget", "run_limit", "passed", "failed", "nightly_runs")},
     **{key: f"{key}_seeds" for key in _SEEDS},
 }
-"""The attribute name for each YAML key that is spelled differently in the records."""
+"""The attribute name for each YAML key whose attribute is spelled differently."""
 
 
 class _MatrixTestCase(NamedTuple):
-    """A fault scenario in `scenarios`, or one variant of an element of `faults`."""
+    """A built-in fault scenario or a single fault, selected by the YAML key `scenarios` or `faults`."""
 
     column: MatrixColumn
     base: Path
@@ -223,14 +223,13 @@ class _MatrixTestCase(NamedTuple):
 
 
 class _FuzzingTestCase(NamedTuple):
-    """A fuzzing test case: either an entry with `generated` and its allowed `faults`, or an element of `bugs`."""
+    """A fuzzing test case, selected by the YAML key `generated` or `bugs`."""
 
     base: Path
     faults: tuple[str, ...] = ()
     bug: str | None = None
 
     def fuzz_target(self, changes: Sequence[Override]) -> FuzzTarget:
-        """Return the fuzz target of the test case. Raises UsageError."""
         named = {each.path[0] for each in changes}
         blank = (
             {"name": "generated"} if "config" in named else {"name": "generated", "mode": Mode.ASYNC.value}
@@ -279,10 +278,7 @@ def load_plan(
     of_test_cases: Sequence[Override] = (),
     ask: Ask = lambda _: (),
 ) -> NightlyPlan:
-    """Read a plan. `changes` apply to the plan, and `of_test_cases` to each scenario. Raises UsageError.
-
-    Paths in the plan are relative to the file.
-    """
+    """Read a plan. `changes` override its fields, and `of_test_cases` those of scenarios. Raises UsageError."""
     root = overrides.applied(yaml_document.read(yaml_document.read_text(path), str(path)), changes)
     validator = Validator(root, "a plan", path.parent)
     values: dict[str, Any] = {"name": path.stem} | _table(root, _PLAN, validator)
@@ -319,7 +315,7 @@ def _test_cases(
     *,
     ask: Ask,
 ) -> Iterator[PlannedTestCase]:
-    """Yield a test case for each combination of the entry's suite, systems, modes and backends."""
+    """Yield a test case for each combination of the entry's scenarios, systems, modes and backends."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
@@ -354,7 +350,7 @@ def _test_cases(
         changes = (*shared, *system.changes, *mode, *backend, *last)
         column = source.column if isinstance(source, _MatrixTestCase) else None
         if column and not column.variant and column.name not in offer.fault_scenarios:
-            continue  # another system of the entry has added this fault scenario
+            continue  # this fault scenario is specific to another system in the entry
         if has_all and source in offered.examples and not _suits(source, offer, changes):
             continue
         test_case = _identity(source, changes, system.name)
@@ -436,7 +432,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
         yield _FuzzingTestCase(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
-            bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # other systems have other bugs
+            bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # it may name another system's bug
             yield from (_FuzzingTestCase(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
         yield from _scenarios(node, offered, validator)
@@ -446,11 +442,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
 
 
 def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Sequence[_Source]:
-    """Return the scenarios that an element of `scenarios` selects.
-
-    `matrix` means the fault scenarios that `acked verify` runs by default. `all` adds the system's own example
-    scenarios, as `acked verify --full` does.
-    """
+    """Expand an element of `scenarios`. `matrix` means the default fault scenarios, and `all` adds examples."""
     if (name := validator.read(node, fields.text)) is None:
         return ()
     if name in ("matrix", "all"):

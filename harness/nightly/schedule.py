@@ -1,14 +1,14 @@
-"""The suite of a nightly run, which decides the order in which test cases and seeds are run.
+"""Decides the order in which a nightly run executes its test cases and seeds.
 
-There are three phases:
+A finding is *open* until its failing seed has been run again without that violation. A *rotating* test case need
+not run every night. There are three phases:
 
 1. Every test case gets one run, starting with the one that has been untested longest. Rotating test cases come
    last, unless they have an open finding or did not pass the last time.
-2. The remaining *due* seeds run. These are the fixed seeds and the seeds of open findings.
-3. New seeds run until the budget is spent.
+2. The remaining *due* seeds run. These are the seeds that the plan lists, and the seeds of open findings.
+3. New seeds run until the time budget is spent.
 
-In phases 2 and 3, the next run goes to the test case that has used the least time relative to its `share`. The
-choice depends only on the records, so a resumed nightly run continues where it stopped.
+In phases 2 and 3, the next run goes to the test case that has used the least time relative to its `share`.
 """
 
 import itertools
@@ -36,7 +36,7 @@ MOST_ERRORS = 3
 
 
 class NextRun(NamedTuple):
-    """A run to execute. A seed is `due` if it is fixed, or if it showed a finding that is still open."""
+    """The test case and seed to run next."""
 
     test_case: PlannedTestCase
     seed: int
@@ -65,7 +65,6 @@ class _Usage:
         return None if self.retired else self._next
 
     def run_s(self) -> float:
-        """Estimate the duration of a run."""
         if self.finished:
             return self.spent_s / self.finished
         return self.test_case.least_s
@@ -108,7 +107,7 @@ class NightlySchedule:
         self._accounts[turn.test_case.name].taken.add(turn.seed)
 
     def finish(self, run: JournalEntry) -> None:
-        """Charge a run to its test case. A test case stops after a hang, a skip, or finding its planted bug."""
+        """Account for a run. Its test case gets no more runs if it hung, was skipped or found its planted bug."""
         account = self._accounts[run.test_case]
         account.taken.add(run.summary.seed)
         account.finished += 1
@@ -166,7 +165,7 @@ class NightlySuite:
         self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 
     def shrunk_findings(self) -> set[tuple[str, str]]:
-        """Return the system and key of each finding that is already shrunk, or is saved and listed as known."""
+        """Return the system and root cause of each finding that does not need to be shrunk (minimized) again."""
         return {
             (each.system, each.key)
             for _, each in self._earlier.shortest
@@ -210,7 +209,7 @@ class NightlySuite:
         )
 
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
-        """Yield the test case and seed of each journaled run, and of each violation missed in a crash."""
+        """Yield the test case and seed of each run in the journal, and of failed runs that a crash left out."""
         yield from (
             (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._test_cases
         )

@@ -1,10 +1,8 @@
 """Builds the plugins that a scenario names: its backend, system, workload, faults, checkers and expectations.
 
 The functions raise UsageError for an unknown name, SettingError for an invalid option, and PluginError for any
-other exception in a plugin. A system that is named as `FILE.yaml` is built as the system `program`, with the
-settings in that file.
-
-This module also lists the installed faults that declare support for fuzzing or for the matrix.
+other exception in a plugin. A system can also be given as a YAML file of settings for the generic adapter
+`program`.
 """
 
 import functools
@@ -37,7 +35,7 @@ def node_names(count: int) -> tuple[str, ...]:
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     """Return the backend. Raises UsageError if it needs more `hosts` than are given, or does not use hosts."""
     chosen = plugins.make(Backend, scenario.backend)
-    if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # machines may need files beside it
+    if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # the nodes may read files next to it
         chosen.refuse_directory(Path(scenario.system).parent)
     if hosts is None:
         if plugins.implements(chosen, Backend.on_hosts):
@@ -86,16 +84,12 @@ def has_unsafe_settings(scenario: Scenario) -> bool:
 
 
 def patience_s(scenario: Scenario) -> float:
-    """Return the extra time that a slow backend gets for each step of a run."""
+    """Return the extra time that a slow backend gets for each phase of a run."""
     return plugins.make(Backend, scenario.backend).patience_s
 
 
 def patience_of_run_s(scenario: Scenario) -> float:
-    """Return the extra time that a slow backend gets for a whole run.
-
-    The steps are start, recovery, the operator's promotion, a second recovery and teardown, plus the injection
-    and the heal of each fault.
-    """
+    """Return the total extra time that a slow backend gets, counting five phases per run and two per fault."""
     return (5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut) * patience_s(scenario)
 
 
@@ -130,7 +124,7 @@ def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
 
 
 def contract(system: System) -> Contract:
-    """Return the contract of a system."""
+    """Return a system's contract, which describes the guarantees of its mode."""
     with plugins.translate_errors(f"the contract of {type(system).__name__}"):
         return system.contract()
 
@@ -259,12 +253,12 @@ def in_fuzzing() -> Mapping[str, FuzzSpec]:
 
 @functools.cache
 def in_matrix() -> Mapping[str, Column]:
-    """Return the matrix column of each fault. Raises the same errors as `in_fuzzing`."""
+    """Return how `acked verify` injects each fault. Raises the same errors as `in_fuzzing`."""
     return _declared("in_matrix", Column)
 
 
 def is_built_in(name: str) -> bool:
-    """Return whether a fault is built in. A third-party fault is generated only on request."""
+    """Return whether a fault comes with Acked, as opposed to a third-party package."""
     return name not in plugins.third_party(_GROUP)
 
 

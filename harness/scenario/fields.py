@@ -58,7 +58,7 @@ class Validator:
         self.problems.append(Problem(node.key_where or node.where, node.path, message))
 
     def table(self, table: YamlNode, allowed: Readers, homes: Mapping[str, str] = {}) -> dict[str, Any]:
-        """Return the valid values of a mapping, and reject unknown keys. `homes` says where some keys belong."""
+        """Return a mapping's valid values, and reject unknown keys. `homes` maps misplaced keys to parents."""
         if not isinstance(table.value, dict | None):
             self.reject(table, f"{table} is not a mapping; allowed fields: {', '.join(allowed)}")
         advice = ""
@@ -94,7 +94,7 @@ class Validator:
         return resolve_path(name, self.home(node))
 
     def home(self, node: YamlNode) -> Path:
-        """Return the base directory for a node's relative paths. For an option, that is the working directory."""
+        """Return the base directory for a node's paths. For a command-line value, it is the working directory."""
         return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
@@ -102,8 +102,8 @@ class Validator:
     ) -> T | None:
         """Build a plugin and return it, or return None if it is unknown or refuses its options.
 
-        `named` is the node that names the plugin. A refused setting is looked up in each of `options`. `also`
-        lists keys that are allowed among the options but do not belong to the plugin.
+        `named` is the node that names the plugin. The `options` nodes are searched for the position of a rejected
+        setting. `also` lists further valid keys, for spelling suggestions.
         """
         try:
             return build()
@@ -126,7 +126,6 @@ class Validator:
 
 
 def _spelling_hint(error: SettingError, options: YamlNode, also: Iterable[str]) -> str:
-    """Suggest a spelling for the value if it is close to an allowed one, and otherwise for the key."""
     if not error.allowed or "allowed:" in str(error):
         return ""
     key = error.field.rpartition(".")[2]
@@ -156,7 +155,7 @@ def name(node: YamlNode) -> str:
 
 
 def of_type(declared: Any, allowed: str = "") -> Reader[Any]:
-    """Return a reader that checks a type, as `Options` does. `allowed` replaces the type's description."""
+    """Return a reader for the type `declared`. If given, `allowed` describes the valid values in errors."""
 
     def read(node: YamlNode) -> Any:
         try:

@@ -107,7 +107,6 @@ def _read(table: YamlNode, readers: Readers, validator: Validator) -> dict[str, 
 
 
 def _distinct(found: Sequence[tuple[Host, str]]) -> tuple[Host, ...]:
-    """Return the hosts. Raises ScenarioError if a host is listed twice."""
     places: dict[tuple[str, int], str] = {}
     problems = []
     for host, where in found:

@@ -1,7 +1,4 @@
-"""Defines `Scenario`, which contains everything that determines a run, and the steps of its fault plan.
-
-`scenario_file` reads scenarios from YAML. This is the only module that names the default system and backends.
-"""
+"""Defines `Scenario`, which contains everything that determines a run, and the steps of its fault plan."""
 
 import enum
 from collections.abc import Mapping
@@ -51,7 +48,7 @@ NOTHING = "nothing"
 
 
 def numbered_replicas(nodes: int) -> tuple[str, ...]:
-    """Return the roles `replica-1`, `replica-2` and so on. The members of a sync set get the lowest numbers."""
+    """Return the roles `replica-1`, `replica-2` and so on. Synchronous replicas get the lowest numbers."""
     return tuple(f"replica-{number}" for number in range(1, nodes))
 
 
@@ -108,7 +105,7 @@ class Precondition(Struct, frozen=True, omit_defaults=True):
 
     @property
     def awaited(self) -> bool:
-        """Whether a step can wait for the precondition. A fault's evidence is complete only after it is healed."""
+        """Whether a step can wait for the precondition. Some can be checked only after the fault is healed."""
         return self.that not in (PreconditionKind.TOOK_EFFECT, PreconditionKind.NEEDED_ROOM)
 
 
@@ -117,7 +114,7 @@ WAIT_S = 5.0
 
 
 class FaultStep(Struct, frozen=True, kw_only=True):
-    """One entry of the fault plan. It becomes an injection during the run."""
+    """One entry of the fault plan: a fault, with its targets and its timing."""
 
     fault: str
     otherwise: str | None = None
@@ -133,7 +130,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     until: Condition | None = None
     """A condition that the heal waits for."""
     before: tuple[Precondition, ...] = ()
-    """The preconditions that the injection waits for, before `when`."""
+    """The preconditions that the injection waits for. They are awaited before the condition `when`."""
     during: tuple[Precondition, ...] = ()
     """The preconditions that the heal waits for. By default, only events after the injection count."""
     wait_s: float | None = None
@@ -158,7 +155,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
 
 FINAL_CUT = FaultStep(fault=POWER_CUT, target="all", at_s=0)
-"""The step of a scenario's `final_power_cut`."""
+"""The step that is injected if a scenario sets `final_power_cut`."""
 
 
 class CheckerSpec(Struct, frozen=True, kw_only=True):
@@ -244,5 +241,5 @@ class Scenario(Struct, frozen=True, kw_only=True):
 
     @property
     def recovery_expected(self) -> bool:
-        """Whether the system must acknowledge writes at the end. Only `expect` can waive that."""
+        """Whether the system must acknowledge writes at the end of the run. `expect` can turn this off."""
         return self.expect.get("recovered") not in (False, "no")

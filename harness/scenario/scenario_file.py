@@ -122,7 +122,7 @@ def build(
     validator = Validator(root, "a scenario", base or Path())
     scenario = _read_fields(root, validator)
     system = workload = None
-    # A plugin sees only valid input, so that one mistake does not cause a second message.
+    # Build a plugin only if its fields are valid, so that no mistake is reported twice.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
     if validator.valid("system", "mode", "nodes", "config", "settings", "seed"):
@@ -153,9 +153,8 @@ def dump(scenario: Scenario) -> str:
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     """Return the fields of a scenario as they are written in a file.
 
-    If the scenario has a server configuration, the field `mode` is included only if the argument `mode` is true
-    and the server has been queried. Otherwise, the mode is derived from the configuration when the fields are
-    parsed.
+    With a server configuration, the mode is normally omitted, because parsing derives it again. It is included
+    only if `mode` is true and the configuration has been checked against a running server.
     """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
@@ -189,7 +188,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
         values["config"] = validator.read(root["config"], read)
     scenario = Scenario(**{"name": "unnamed", "mode": Mode.ASYNC, **values})
     least, why = LEAST_NODES.get(scenario.mode, (1, ""))
-    alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # one member is its own majority
+    alone = scenario.mode is Mode.QUORUM and scenario.nodes == 1  # a single node is a valid quorum
     if scenario.nodes < least and not alone and not assembly.is_endpoints(scenario.backend):
         validator.reject(
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
@@ -409,7 +408,7 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
 
 
 def _repetitions(recurring: Sequence[tuple[FaultStep, Sequence[float]]]) -> list[FaultStep]:
-    """Return the repetitions of recurring steps, given their times. Round 2 of a step `x` is named `x.2`."""
+    """Return the repetitions of recurring steps. The second occurrence of a step named `x` is named `x.2`."""
     named = {f"${step.bind}": times for step, times in recurring if step.bind}
 
     def latest(token: str, at_s: float) -> str:

@@ -3,9 +3,6 @@
 A file is one document of mappings with plain keys, sequences and scalars. Scalars follow the core schema of YAML
 1.2, so `yes`, `on` and `1:30` are text. Tags are refused. Aliases work, but size, depth and the number of
 expanded nodes are limited, so that a file cannot exhaust memory ("billion laughs").
-
-This module also defines the errors that are reported for a document. Each error is one line with the position, the
-field, what is wrong, the closest valid spelling, and the allowed values.
 """
 
 import re
@@ -104,7 +101,7 @@ class YamlNode:
         return replace(node, path=f"{self.path}.{key}" if self.path else key)
 
     def locate(self, path: str) -> str | None:
-        """Return the position of the last key of a dotted path that exists."""
+        """Return the position of the deepest key along a dotted path that is present in the document."""
         key, _, rest = path.partition(".")
         return (self[key].locate(rest) or self[key].key_where) if key in self.keys else None
 
@@ -142,7 +139,7 @@ def read_text(path: Path) -> str:
 
 
 def read(text: str, source: str, *, lines: bool = True) -> YamlNode:
-    """Parse one document. Raises ScenarioError. A position is `source`, plus line and column if `lines`."""
+    """Parse one document. Raises ScenarioError. If `lines` is false, positions omit the line and column."""
     size_bytes = len(text.encode("utf-8", "surrogatepass"))
     if size_bytes > MAX_SIZE_BYTES:
         message = f"the file has {size_bytes:,} bytes; at most {MAX_SIZE_BYTES:,} are read"
@@ -173,7 +170,7 @@ def of_value(value: Any, where: str, key_where: str = "") -> YamlNode:
 
 @dataclass(slots=True, kw_only=True)
 class _Composer:
-    """Builds nodes from the parser's events, bounded in depth and in nodes."""
+    """Builds nodes from the parser's events, and enforces the limits on depth and on the number of nodes."""
 
     source: str
     lines: bool
@@ -260,12 +257,9 @@ class _Composer:
 
 
 def _syntax_problem(error: yaml.MarkedYAMLError, text: str, composer: _Composer) -> Problem:
-    """Return the parser's error, with the offending line and a caret that marks the position."""
     mark, message = error.problem_mark, f"not valid YAML: {error.problem}"
     assert mark is not None, "the scanner and the parser always say where they are"
-    if (
-        not composer.lines
-    ):  # do not quote an option's value, which could be a secret that cannot be recognized
+    if not composer.lines:  # do not quote a command-line value, because it might be a secret
         return Problem(composer.source, "", message)
     if error.context_mark and error.context_mark.line != mark.line:
         message += f" ({error.context} that begins in line {error.context_mark.line + 1})"
@@ -285,7 +279,7 @@ _KEYWORDS: Mapping[str, bool | None] = {
 
 
 def _resolve(text: str) -> bool | int | float | str | None:
-    """Resolve a plain scalar by the core schema, without its octal, hexadecimal and infinite numbers."""
+    """Convert a plain scalar according to YAML's core schema. Octal, hexadecimal and infinity remain text."""
     if text in _KEYWORDS:
         return _KEYWORDS[text]
     if _INTEGER.fullmatch(text) and len(text) <= 40:
@@ -294,7 +288,7 @@ def _resolve(text: str) -> bool | int | float | str | None:
 
 
 def quote(value: Any) -> str:
-    """Return YAML that `read` turns into `value` again, keys in their order."""
+    """Return YAML text that `read` parses back into `value`. The order of keys is preserved."""
     return yaml.dump(value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=100)
 
 

@@ -42,24 +42,24 @@ NONE = "none"
 """The baseline, which has no fault."""
 
 WITHOUT_FAULTS = frozenset((PROBE, NONE))
-"""The scenarios in which no node fails. They never count as fault scenarios that a system has passed."""
+"""The scenarios in which no node fails. The *probe* only measures which copies an acknowledgment waits for."""
 
 
 UNSENT_S = 0.15
 """How long the primary is isolated before it loses power, so that it has writes that it has not replicated."""
 
 BLOCKED_S = 40.0
-"""The minimum time to wait for a real database that blocks writes. It may have an undeclared timeout."""
+"""How long to wait for a real database that blocks writes, in case a timeout unknown to Acked unblocks them."""
 
 
 FILLING_S = 20
-"""The maximum time for which clients write to a full disk before the system must have tried to allocate space."""
+"""How long to wait for the system to need more space after its disk has been filled."""
 
 PENDING_MS = 1000
 """How long a flush is stalled, so that the power fails while it is pending."""
 
 PENDING_CLIENTS = 4
-"""The number of clients during slow flushes. A server may flush once per client, and none should time out."""
+"""The number of clients during slow flushes. It is low because each client may wait for the others' flushes."""
 
 _ISOLATED = {"shape": "isolated"}
 
@@ -83,7 +83,7 @@ def _without_lag(contract: Contract) -> str:
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
-    """Return the fault scenarios that run by default. The baseline is omitted because the probe covers it."""
+    """Return the default fault scenarios. They omit the baseline, because the probe also runs without failures."""
     return tuple(name for name in offered if name != NONE)
 
 
@@ -104,10 +104,10 @@ def _own(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterato
 
 
 def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:
-    """Return the precondition that clients wrote to the primary (step `old`) since it was isolated (step `alone`).
+    """Return the precondition that clients wrote to the isolated primary, or were blocked for `seconds`.
 
-    If the primary blocks writes, the clients must have tried for `seconds`. A primary that needs no replica should
-    not block, so a real database gets extra time to answer, and the reference store must acknowledge a write.
+    A primary that needs no replica should not block. In that case a real database gets extra time to answer, and
+    Acked's reference store must acknowledge a write.
     """
     if timing.contract.copies.count > 1:
         return writes_attempted("alone", seconds, "old")
@@ -130,7 +130,7 @@ def _isolate_primary(for_s: float, *preconditions: Precondition) -> FaultStep:
 
 
 def _back(timing: ScenarioTiming, after: str) -> Iterator[Precondition]:
-    """Yield the preconditions for an old primary's return. If it still acts as primary, outlast its timeouts."""
+    """Yield the preconditions that the old primary has returned, and that clients have attempted writes on it."""
     yield Precondition(PreconditionKind.RETURNED, of="old", after=after, count=2)
     if timing.real and timing.longest_timeout_s:
         yield replace(writes_attempted(None, timing.beyond_s, "old"), after=after)
@@ -202,9 +202,8 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
     waits = timing.contract.copies.count > 1
-    delay_s = (
-        PENDING_MS / 1000 if timing.real else BRIEF_S
-    )  # the reference store's client times out within 1 s
+    # The client of Acked's reference store times out within 1 s, so that store gets a shorter delay.
+    delay_s = PENDING_MS / 1000 if timing.real else BRIEF_S
     if spares := waits and timing.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
     yield FaultStep(
@@ -215,7 +214,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
         before=(Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES),)
         if spares
         else (),
-        optional=True,  # a replica that never flushes has all its writes pending
+        optional=True,  # no delay is needed if the replica never flushes
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
     )
@@ -279,7 +278,7 @@ def _flush_fails(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    full_s = 3 * timing.calm_s  # the first write that fails for lack of space may not be a write to the log
+    full_s = 3 * timing.calm_s  # allow time for a log write to fail, since other files may fail first
     yield FaultStep(
         fault="disk-full",
         options={"within_s": FILLING_S},
@@ -383,4 +382,4 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     **MAINTENANCE,
 }
-"""The fault scenarios that every system's matrix includes, by name."""
+"""The fault scenarios that are available for every system, by name."""

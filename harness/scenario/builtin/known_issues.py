@@ -49,5 +49,5 @@ def catalogue() -> Iterator[tuple[Path, KnownIssue]]:
 
 
 def load(path: Path, known: KnownIssue, changes: Sequence[Override] = ()) -> Scenario | None:
-    """Load the scenario of a known issue, or return None for an open issue without one. Raises UsageError."""
+    """Load a known issue's scenario. Return None if the issue is unsolved and has no file. Raises UsageError."""
     return None if known.open and not path.exists() else scenario_file.load(path, changes)

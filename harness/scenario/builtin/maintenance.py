@@ -28,10 +28,10 @@ _DELAY = {"delay_ms": 50}
 """A network delay that keeps some writes in flight at all times, but is well below every timeout."""
 
 _SHUTDOWN_DELAY = {"delay_ms": 120}
-"""A delay long enough that the newest write is still in flight when a busy host delivers the stop signal."""
+"""A delay that keeps the newest write in flight until the stop signal arrives, even on a busy host."""
 
 _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
-"""A link so slow that copying even a small database takes seconds. The fault `slow` is no substitute for it."""
+"""A network link so slow that copying even a small database takes seconds."""
 
 _BLANK_START_S = 20.0
 """How long a rebuild may take to start copying. For MySQL, an empty database must be initialized first."""
@@ -39,7 +39,7 @@ _BLANK_START_S = 20.0
 _DATABASE = {"keep_coordinator": True}
 
 _TURN_S = BRIEF_S + STEP_GAP_S
-"""The time for one node in a rolling restart, excluding the waits."""
+"""The planned time for restarting one node, excluding the wait for it to catch up."""
 
 
 def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -60,7 +60,7 @@ def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Restart each node once the previous one has caught up. A delay leaves writes pending on the primary."""
+    """Restart each node once the previous one has caught up. The primary is last, and has writes in flight."""
     replicas, back = len(timing.contract.nodes) - 1, tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
@@ -82,10 +82,7 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Stop the replicas one by one, giving the system time to shrink its quorum, and then destroy the primary.
-
-    Undeclared timeouts are not waited for here, because `replicas-down` covers them.
-    """
+    """Stop the replicas one by one, giving the system time to shrink its quorum, and then destroy the primary."""
     names = [*(f"turn-{number}" for number in range(1, len(timing.contract.nodes) - 1)), "alone"]
     lost_s = len(names) * LAG_S
     yield pin(destroyed_at_s(lost_s))
@@ -125,11 +122,10 @@ def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Kill the primary during a rebuild. It returns once a new primary accepts writes, or after all timeouts."""
+    """Kill the primary during a replica's rebuild. Restart it after a failover, or once all timeouts expire."""
     dead_s, away_s = 3 * STEP_GAP_S, LAG_S
-    silent_s = (
-        3 * timing.calm_s if timing.real else timing.start_s
-    )  # the reference store responds during a copy
+    # How long a replica may be unresponsive before it is assumed to be copying data.
+    silent_s = 3 * timing.calm_s if timing.real else timing.start_s
     if timing.manual or (timing.operated and timing.contract.failover.kind is Failover.AUTOMATIC):
         silent_s = max(silent_s, _BLANK_START_S)
     yield FaultStep(fault="disk-loss", target="next", at_s=0, for_s=2 * STEP_GAP_S, bind="wiped")
@@ -148,7 +144,7 @@ def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _delay(timing: ScenarioTiming, at_s: float, for_s: float, *preconditions: Precondition) -> FaultStep:
-    """Return a step named `lag` that delays the packets of the node with the role `next`."""
+    """Return a step named `lag` that delays the packets of one node."""
     return FaultStep(
         fault="flaky",
         otherwise="slow",

@@ -1,7 +1,7 @@
 """Builds the test cases of the matrix, which runs each replication mode against each fault scenario.
 
 A column of the matrix is a fault scenario or a single fault. A column has the same steps and the same seed in
-every mode, so that the results of the modes can be compared.
+every mode, so that the modes can be compared. An argument named `cluster` is a scenario that has no faults yet.
 """
 
 import hashlib
@@ -78,7 +78,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     @property
     def by_default(self) -> bool:
-        """Whether the default columns are used. A plan with only examples or files must also name a mode."""
+        """Whether the default columns run. Naming examples or files disables them, unless a mode is named too."""
         return not (self.fault_scenarios or self.faults) and bool(
             self.modes or not (self.examples or self.scenarios)
         )
@@ -137,21 +137,20 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
 
 
 def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str]]:
-    """Fill in the backend's defaults for whatever the user has not chosen. This omits the latency test cases.
+    """Apply the backend's defaults where the user made no choice. Return the plan and lines that describe it.
 
-    Return the plan, and lines of text that describe the choices. `configured` means that the user supplied a
-    server configuration.
+    `configured` means that the user supplied a server configuration.
     """
     try:
         backends = [plugins.make(Backend, name) for name in plan.backends]
         offered = fault_scenarios.usual(fault_scenarios.of_system(plan.system))
-    except UsageError:  # `Verification` reports it, with the option's name
+    except UsageError:  # the caller reports an unknown backend or system later
         return plan, ()
     choices = list(filter(None, (each.default_matrix() for each in backends)))
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
-    if configured and default.saves_time:  # any one scenario might be the only one that exposes a loss
+    if configured and default.saves_time:  # a shortened matrix could miss a flaw in the user's configuration
         default = replace(default, fault_scenarios=(), modes=())
     fewer = (default.fault_scenarios and plan.by_default and not plan.full) or (
         default.modes and not plan.modes
@@ -178,7 +177,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 
 def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return the default number of test cases to run in parallel."""
-    # A system that can be simulated is light, and is mostly idle on real machines. Other systems need a core each.
+    # Systems that can be simulated use little CPU on real machines. Other systems need one core per test case.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
@@ -241,7 +240,7 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
 
 
 def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
-    """Return the column's name if the cluster is a known-bad configuration for it, and otherwise ""."""
+    """Return the column's name if the cluster's mode is expected to lose writes in it, and otherwise ""."""
     known_bad_configurations = plugins.load(System, cluster.system).known_bad_configurations
     return column.name if KnownBadConfiguration(column.name, cluster.mode) in known_bad_configurations else ""
 
@@ -311,7 +310,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
 
 
 def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
-    """Return the workload's options for long keys, and for short lists, so that many keys are new."""
+    """Return workload options that use up disk space quickly: long keys, and frequent new keys."""
     if not fault_scenario.small_files or cluster.workload not in ("append", "mixed"):
         return {}
     key_bytes = assembly.system(cluster).key_bytes
@@ -341,7 +340,7 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
                 (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
                 timing.start_s,
             )
-        # A condition may never become true. A precondition is expected to, so allow extra time for a busy host.
+        # Preconditions must be met for the run to count, so steps that have them may wait longer on a busy host.
         wait_s = timing.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
@@ -365,13 +364,13 @@ def seed_of(seed: int, name: str) -> int:
 
 
 def example_files(system: str = DEFAULT_SYSTEM) -> list[Path]:
-    """Return the files of a system's examples, sorted by name. A system without any gets the default system's."""
+    """Return a system's example files, sorted by name. If it has none, return those of the default system."""
     maker = plugins.load(System, system)
     return sorted(maker.examples.glob("*.yaml")) if maker.examples else example_files()
 
 
 def example_texts(system: str = DEFAULT_SYSTEM) -> Iterator[tuple[str, str]]:
-    """Yield file name and text of every example scenario, sorted by name."""
+    """Yield the file name and the text of every example scenario, sorted by name."""
     return ((file.name, file.read_text(encoding="utf-8")) for file in example_files(system))
 
 

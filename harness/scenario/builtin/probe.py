@@ -2,10 +2,10 @@
 
 The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. No node crashes. The
 sets are each single replica, followed by sets of growing size. This distinguishes a system that waits for any k
-replicas from one that waits for specific replicas, in a number of steps that is linear in the number of nodes.
+replicas from one that waits for specific replicas, without testing every subset.
 
 Each stall is too short for a timeout to expire. It begins while the disks are idle, because a replica that is
-stuck in an earlier flush may not confirm any later write. `checkers.durability.waits` analyzes the run.
+stuck in an earlier flush may not confirm any later write. The `waits` checker analyzes the run.
 """
 
 from collections.abc import Iterator
@@ -20,10 +20,10 @@ from harness.scenario.scenario import NOTHING, CheckerSpec, Condition, FaultStep
 PROBE = "probe"
 
 TIMEOUT_S = 10.0
-"""The client timeout. It is long so that a write outlasts its stall even if healing takes seconds."""
+"""The client timeout. It is long so that a stalled write does not time out, even if ending the stall is slow."""
 
 LEAST_TIMEOUT_S = 2.0
-"""If all timeouts are shorter than this, they are lengthened. TCP can need 0.6 s to recover from a partition."""
+"""If all server timeouts are below this, they are lengthened, because TCP can need 0.6 s to resume sending."""
 
 _RATE = 60.0
 _ROUNDS = 3
@@ -66,10 +66,10 @@ def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:
     )
     cut = replace(stall, fault="partition", options={"shape": "isolated", "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
-    # The sets grow from the end, because a system that prefers some replicas usually takes the first.
+    # Build the sets from the last replicas, because a system that prefers some replicas usually picks the first.
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     own = ["primary"]
-    if contract.mode is Mode.QUORUM and len(replicas) > 1:  # another replica may stand in for the leader
+    if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
         own.append("+".join(("primary", *replicas[contract.copies.count - 1 :])))
     at_s = 0.0
     for step, targets, pause_s in ((stall, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):

@@ -1,4 +1,8 @@
-"""Defines the type `FaultScenario`, and the steps and preconditions that several fault scenarios share."""
+"""Defines the type `FaultScenario`, and the steps and preconditions that several fault scenarios share.
+
+A *step* injects one fault. A *precondition* must be met for a run to be a valid test. A *contract* describes the
+guarantees of a system's replication mode.
+"""
 
 import enum
 from collections.abc import Callable, Iterator
@@ -58,7 +62,7 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
 
     @property
     def bound_s(self) -> float:
-        """The longest wait for an event. It leaves room for a second round of an election."""
+        """The longest time that a step waits for an event. It is long enough for two election rounds."""
         return 2 * self.longest_timeout_s + self.calm_s
 
     @property
@@ -68,7 +72,7 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
 
 
 class FaultScenario(Struct, frozen=True, kw_only=True):
-    """A sequence of faults that forms one column of the matrix."""
+    """A sequence of faults that `acked verify` runs against each replication mode."""
 
     what: str
     """A description of what happens."""
@@ -89,7 +93,7 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """The minimum time for which clients wait for a reply."""
     most_clients: int | None = None
     small_files: bool = False
-    """Whether to use the system's `crash_settings` and `key_bytes`, so that it soon needs more disk space."""
+    """Whether to use small data files and long keys, so that the system soon needs more disk space."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
     """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 
@@ -107,7 +111,7 @@ def without_successor(contract: Contract) -> str:
 
 
 def writes_attempted(since: str | None, seconds: float, of: str | None = None) -> Precondition:
-    """Return the precondition that clients tried to write `since` a step, for `seconds` if the server blocks."""
+    """Return the precondition that clients made several writes after step `since`, or blocked for `seconds`."""
     return Precondition(
         PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
     )
@@ -130,7 +134,7 @@ def destroy_primary(
 ) -> Iterator[FaultStep]:
     """Yield the steps that destroy the primary. It returns with an empty disk once a new primary accepts writes.
 
-    Other faults should be healed at `destroyed_at_s(at_s)`. If failover is manual, a promotion follows that time.
+    The caller should heal its other faults at `destroyed_at_s(at_s)`. Any manual promotion comes after that time.
     """
     yield FaultStep(
         fault="power-cut",

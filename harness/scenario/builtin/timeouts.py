@@ -17,7 +17,7 @@ NEVER_S = 86_400.0
 SHORT_S = 20.0
 """The minimum value of a shortened timeout. Some servers silently lengthen a lease that is shorter than this.
 
-A shortened timeout is also at least three times the longest unchanged timeout, which may have to fit within it.
+A shortened timeout is also at least three times any unchanged one, because servers may require such a ratio.
 """
 
 
@@ -27,7 +27,7 @@ def shorten(cluster: Scenario) -> Scenario:
 
 
 def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
-    """Return longer values for all timeouts if even the longest is below `least_s` and the user has set none."""
+    """Return scaled-up timeouts if all are below `least_s`. Return none if the user has set any of them."""
     timeouts = [each for each in _timeouts(cluster) if each.unit_s and each.seconds <= NEVER_S]
     chosen = cluster.config or any(each.name.partition(".")[0] in cluster.settings for each in timeouts)
     if chosen or not 0 < (now_s := longest_s(cluster)) < least_s:

@@ -4,15 +4,13 @@ Each plan uses only a few kinds of fault, because one kind can hide the bugs tha
 testing: Groce and others, 2012). Plans are biased toward faults that coincide with each other and with timeouts:
 
 - Half of the crashes happen at a specific step in the processing of a write.
-- A fault may begin or end within tens of milliseconds of the expiry of a lease, election or degrade timeout.
+- A fault may begin or end within tens of milliseconds of the expiry of one of the system's timeouts.
 - A fault may closely follow another fault, overlap it, end with it, or target the same nodes.
-- If the clients pause, the plan may begin with a *lease race*. One replica is partitioned from the primary only.
-  Its log is complete, so it keeps starting elections. If a restart makes a voter forget the primary's lease, the
-  replica wins while that lease is still valid.
-- A real server can be run only a few times, so its plan may begin with the most likely cause of a loss: an
-isolated
-  primary, followed by a failover.
-- A plan may instead consist of chains (`fault_steps.Chains`), whose steps wait for events.
+- If the workload has pauses, the plan may begin with a *lease race*. During a pause, one replica is partitioned
+  from the primary but not from the other nodes. It misses no writes, so it is eligible in elections. If a restart
+  makes a voter forget the primary's lease, the replica is elected while that lease is still valid.
+- For a real database, the plan may begin with the likeliest cause of a loss: an isolated primary and a failover.
+- A plan may instead consist of *chains*, whose steps wait for events such as an election.
 - One extra fault may overlap a fault of another kind. Pairs that the fuzzer has not yet covered are preferred.
 """
 
@@ -41,10 +39,10 @@ GAP_S = 2.5
 """The approximate maximum time between two faults whose timing is unrelated."""
 
 ISOLATION = 0.4
-"""The fraction of plans that begin with an isolated primary, if possible and `Timing.careful` is set."""
+"""The fraction of plans for a real database that begin with an isolated primary, if a fault can isolate it."""
 
 CHAINED = 0.4
-"""The fraction of the other plans that consist of chains, if a fault can make a node unavailable."""
+"""The fraction of the remaining plans that consist of chains, if a fault can make a node unavailable."""
 
 
 def overlap(kind: str, other: str, same_node: bool) -> str:
@@ -61,7 +59,7 @@ class Planner:
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
     def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
-        """Generate a plan. A `long` plan fills the whole run. `seen` returns whether a feature is covered."""
+        """Generate a plan. A `long` plan fills the whole run. `seen` tests whether a feature is covered."""
         draws, end_s = self._draws, self._steps.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
@@ -98,12 +96,11 @@ class Planner:
             self._draws.choice(self._steps.kinds), round(at_s, 3), self._steps.duration_s()
         )
         if step.target in ONE and self._draws.chance(0.2):
-            # A name works even while the cluster has no primary; a role does not.
+            # Target a node by name, which works even while the cluster has no primary.
             return replace(step, target=self._draws.choice(assembly.node_names(self._steps.nodes)))
         return step
 
     def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
-        """Generate one more step for a plan, either at a random time or soon after an existing step."""
         draws = self._draws
         if not steps or draws.chance(0.4):
             return self._maybe_reuse_targets(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
@@ -113,7 +110,6 @@ class Planner:
         )
 
     def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
-        """Add chains or timed steps from `at_s` on."""
         if self._steps.removing and self._draws.chance(CHAINED):
             return [*earlier, *self._chains.draw(at_s)]
         return self._timed(at_s, earlier)
@@ -166,7 +162,6 @@ class Planner:
         steps.append(step if in_fuzzing()[kind].own_target else replace(step, target=target))
 
     def _allows_lease_race(self) -> bool:
-        """Return whether the clients pause for long enough that a replica starts an election."""
         long = (
             len(self._steps.timeouts_s) > 1
             and self._steps.timeouts_s[1] < self._steps.quiet_s <= self._steps.end_s / 2
@@ -174,10 +169,7 @@ class Planner:
         return long and self._steps.nodes > 2 and bool(self._between)
 
     def _lease_race(self) -> Iterator[FaultStep]:
-        """Yield a fault that leaves one node as the only bridge to the primary, and a short crash of that node.
-
-        The fault begins when the clients pause. The crash falls within the last lease before the clients resume.
-        """
+        """Yield the partition for a lease race, and then a brief crash of the voter that reaches both sides."""
         draws, quiet_s = self._draws, self._steps.quiet_s
         fault, options = next(iter(self._between.items()))
         yield FaultStep(
@@ -218,7 +210,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _maybe_reuse_targets(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
-        """Sometimes give a step the targets of an earlier step. Otherwise name the step, so that others can."""
+        """Sometimes give a step the targets of an earlier step. Otherwise name it for later steps to refer to."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
@@ -229,7 +221,7 @@ class Planner:
 
 
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
-    """Sort steps by time and drop unused names. A step that refers to a missing name targets the primary."""
+    """Sort steps by time, and drop unused step names. A reference to a missing step is replaced by `primary`."""
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):
@@ -253,10 +245,8 @@ def _stretched(steps: Sequence[FaultStep], scale: float, *, digits: int = 3) -> 
 
 
 def _referenced_step(step: FaultStep) -> str | None:
-    """Return the binding that the step's target refers to, if any."""
     return step.target[1:] if step.target is not None and step.target.startswith("$") else None
 
 
 def _has_targets(step: FaultStep) -> bool:
-    """Return whether the step has target nodes that a binding can name."""
     return step.target is not None or assembly.fault(step).target() is not None

@@ -32,7 +32,7 @@ FAILOVER_S = 1.0
 
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
-    """Return the faults that fuzzing uses by default, on a backend that is `lacking` these capabilities."""
+    """Return the faults that fuzzing uses by default, except those that need a capability in `lacking`."""
     return tuple(kind for kind in possible(lacking) if is_built_in(kind) and in_fuzzing()[kind].covered)
 
 
@@ -43,10 +43,10 @@ def possible(lacking: Collection[str]) -> Sequence[str]:
 
 @functools.cache
 def needs(kind: str) -> Mapping[str, Capability]:
-    """Return the capabilities that a fault needs without options, by name."""
+    """Return the capabilities that a fault needs when it has its default options, by name."""
     try:
         needed = assembly.fault(FaultStep(fault=kind, at_s=0)).needs
-    except SettingError:  # it requires an option
+    except SettingError:  # the fault has a required option
         needed = plugins.load(Fault, kind).needs
     return {capability.__name__: capability for capability in needed}
 
@@ -74,10 +74,9 @@ class Timing(Struct, frozen=True, kw_only=True):
 
 
 class StepGenerator:
-    """Generates fault steps of the given `kinds` for a scenario. No step begins in the last `last_s` of the run.
+    """Generates fault steps of the given `kinds`. No step begins in the final `last_s` seconds of the run.
 
-    All times are unscaled, because `scale` is applied to the finished plan. If a step's options need a capability
-    that is `lacking`, the options are dropped. `removing` lists the faults that can make a node unavailable.
+    The caller multiplies all times by `scale` afterward. `removing` lists the faults that make a node unavailable.
     """
 
     def __init__(
@@ -186,10 +185,7 @@ class Chains:
         return [removal, replace(promotion, target=successor or promotion.target)]
 
     def _catch_up(self, at_s: float, name: str) -> Iterator[FaultStep]:
-        """Yield a fault that makes a node fall behind, and faults on that node or the primary while it catches up.
-
-        After a long absence the node needs a snapshot. A crash point is counted from the node's return.
-        """
+        """Yield a fault that makes a node lag, and then faults on that node or the primary during the catch-up."""
         draws = self._steps.draws
         away_s = draws.choice((0.5, 1.5, 3.0))
         yield replace(self._removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
@@ -201,10 +197,7 @@ class Chains:
             at_s += draws.choice(BRIEF_S)
 
     def _last_holders(self, at_s: float, name: str) -> Iterator[FaultStep]:
-        """Yield a fault that makes replicas miss writes, and then faults on the nodes that have those writes.
-
-        The replicas that missed the writes return first.
-        """
+        """Yield a fault that makes replicas miss writes, and then faults on the nodes that have those writes."""
         draws = self._steps.draws
         lag_s = draws.choice((0.1, 0.5, self._steps.near_timeout_s()))
         alone = self._steps.nodes < 3 or draws.chance(0.3)
@@ -216,7 +209,6 @@ class Chains:
             yield from self._handover(step, None) if self._steps.manual and "primary" in target else (step,)
 
     def _removal(self, target: str, at_s: float, for_s: float) -> FaultStep:
-        """Generate a fault that makes its target unavailable to the other nodes."""
         kind = self._steps.draws.choice(self._steps.removing)
         step = self._steps.step_of(kind, at_s, for_s)
         return replace(
@@ -224,6 +216,6 @@ class Chains:
         )
 
     def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
-        """Return a step with changed fields. If it has a condition, it waits longer than the system's timeouts."""
+        """Return a step with changed fields. If it waits for a condition, the wait can outlast all timeouts."""
         step = replace(step, **changes)
         return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

@@ -33,7 +33,7 @@ SPAN_S = 10.0
 """How long the clients of one seed work, in simulated seconds."""
 
 LAST_S = 2.0
-"""No fault begins in the last seconds of a run, so that the clients see the effect of every fault."""
+"""The number of seconds at the end of a run in which no fault begins, so that clients see each fault's effect."""
 
 RATE = 40.0
 NODES = 3
@@ -46,7 +46,7 @@ LONG_FACTOR = 4
 """The fraction `LONG` of simulated runs is `LONG_FACTOR` times longer, to accumulate epochs and snapshots."""
 
 REMOVAL = 0.6
-"""The probability of adding an isolating fault to a plan, and likewise a crash. Few others cause a failover."""
+"""The probability of including a partition, and separately of including a crash. These faults cause failovers."""
 
 REAL_FINAL_CUT = 0.3
 """The fraction of real runs that end with a power cut, if power cuts are allowed. All simulated runs do."""
@@ -56,15 +56,14 @@ TIMEOUTS_S: tuple[float, ...] = (1.0, 2.0)
 
 PLANNED_S = 1.4
 LONGEST_S = 60.0
-"""Plans suit timeouts up to `PLANNED_S`, and are scaled for longer ones. Any above `LONGEST_S` are ignored."""
+"""A plan's times are stretched if a timeout exceeds `PLANNED_S`. Timeouts above `LONGEST_S` are ignored."""
 
 
 class FuzzTarget(Struct, frozen=True, kw_only=True):
     """The constraints on the scenarios that the fuzzer generates.
 
     The fuzzer chooses from `modes` and `faults`, where an empty tuple means all. `settings`, `nodes` and
-    `workload` are fixed if given. The clients work for `span_s` at `rate`, and no fault begins in the last
-    `last_s`.
+    `workload` are fixed if given. The clients work for `span_s`, and no fault begins in the final `last_s`.
     """
 
     system: str = DEFAULT_SYSTEM
@@ -83,7 +82,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     """The scenario fields that the user set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
-        """Return the scenario with the `kept` fields. Kept settings are added to the scenario's own."""
+        """Return the scenario with the user's fields applied. The user's settings are merged into its own."""
         if not self.kept:
             return scenario
         settings = {**scenario.settings, **self.kept.get("settings", {})}
@@ -93,7 +92,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
 def scenario(
     seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
 ) -> Scenario:
-    """Return the scenario of a seed. It depends only on the seed, the fuzz target, and the `seen` features."""
+    """Return the scenario of a seed. `seen` tests whether the fuzzer has already covered a combination."""
     draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
@@ -128,7 +127,7 @@ def scenario(
     )
     faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(seen, long=long)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
-        # End soon after the last fault, because waits prolong a run and fault-free time is as costly to simulate.
+        # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
         end_s = round(max(faults[-1].at_s + last_s, max(map(ends_at_s, faults)) + last_s / 4), 3)
         generated = fuzz_target.applied_to(replace(generated, time_limit_s=min(span_s, end_s)))
@@ -143,7 +142,7 @@ def mutate(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
-    """Choose the kinds of fault for one plan. A mode that keeps copies in memory needs power cuts, not kills."""
+    """Choose the kinds of fault for one plan. For a mode with copies in memory, the crash must erase memory."""
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
     groups = (
         [each for each in kinds if in_fuzzing()[each].isolating],
@@ -175,20 +174,20 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 
 
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
-    """Return the system's timeouts and type of failover. A system that implements `draw_setup` is not scaled."""
+    """Return the system's timeouts and type of failover."""
     try:
         system = assembly.system(scenario)
         manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(
             system, System.promote
         )
-    except SettingError:  # the run reports it
+    except SettingError:  # the invalid setting is reported when the scenario runs
         return Timing(timeouts_s=TIMEOUTS_S, lacking=fuzz_target.lacking)
     timeouts_s = tuple(each.seconds for each in system.timeouts if each.seconds <= LONGEST_S) or TIMEOUTS_S
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
     methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
     lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
-    # Promoting an arbitrary node permits the loss of every write it lacks. Without node events, that can hide
-    # a bug.
+    # If the plan promotes a stale replica, losing writes is permitted. Acked can distinguish such a loss from a
+    # bug only if the nodes report what they stored, so plans for other systems promote the most advanced replica.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,

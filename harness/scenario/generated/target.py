@@ -1,4 +1,4 @@
-"""Builds a fuzz target from the user's options: the system, modes, faults, settings and planted bug."""
+"""Builds a *fuzz target*, the constraints on generated scenarios, from the user's command-line options."""
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
@@ -44,8 +44,8 @@ def fuzz_target(
 ) -> FuzzTarget:
     """Return the fuzz target for the user's options; raises UsageError for an unknown name.
 
-    The hints of a planted bug supply the defaults, unless `no_hints` is set. The `changes` are those of `--set`.
-    If the user names no modes, all modes that the system supports are used.
+    A planted `bug` has *hints*: the modes and faults that expose it. They are the defaults unless `no_hints` is
+    set. `changes` come from `--set`. Without any modes, all modes that the system supports are used.
     """
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
@@ -76,7 +76,6 @@ def fuzz_target(
 
 
 def _choose_backend(system: str, named: str | None) -> str:
-    """Return the backend: by default the simulator, if the system runs there."""
     simulated = assembly.can_simulate(system)
     if named and assembly.is_simulator(named) and not simulated:
         raise UsageError(f"--backend {named}: {system} needs machines that run real programs")
@@ -98,7 +97,6 @@ def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scena
 
 
 def _assigned(changes: Sequence[Override], scenario: Scenario) -> dict[str, Any]:
-    """Return the fields of the scenario that the changes have set."""
     names = set()
     for change in changes:
         first, *rest = change.path

@@ -60,7 +60,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
 
     `calls` is a list of `{at: seconds, by: client, f: …, args: […], node: n1}`, where `node` is optional. The run
     lasts at least `until` seconds. `of` names the base workload, and `with` gives its options. The base workload
-    interprets the operations and supplies the harness's own writes.
+    defines what the operations mean, and supplies the writes with which Acked checks that the system is available.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -83,7 +83,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         self.least_clients = 1 + max((call.by for call in self._calls), default=0)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return the writes that the harness reserves, followed by the listed operations."""
+        """Return the writes for Acked's availability checks, followed by the listed operations."""
         base = self._base.generator(nodes, seed=seed)
         own, _ = reserve(self._base, base, RESERVED)
         taken = {element for write in own for element in self._base.writes(write)}
@@ -127,7 +127,6 @@ _KINDS = {"append": "list", "add": "set", "put": "register", "cas": "register", 
 
 
 def _written(invocation: Invocation) -> Iterator[tuple[str, str]]:
-    """Yield the operation name and the key of each write in an invocation."""
     if invocation.f == "txn":
         yield from ((f, key) for f, key, _ in invocation.args[0] if f in _KINDS)
     elif invocation.f in _KINDS:

@@ -52,7 +52,7 @@ class StandardWorkload(Workload):
     """The base class that interprets the standard operations for all workloads in this module."""
 
     def writes(self, operation: Operation | Invocation) -> tuple[Element, ...]:
-        """Return the elements that the operation writes if it happens; a refused `cas` writes nothing."""
+        """Return the (key, value) elements that the operation writes if it takes effect."""
         args = operation.args
         match operation.f:
             case "append" | "add" | "put":
@@ -134,8 +134,7 @@ class _AppendOptions(StandardOptions, frozen=True):
 class append(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Appends unique integers to lists, and reads the most recent lists.
 
-    It writes to `lists` lists at a time, and replaces each after `length` elements. Keys are padded to
-    `key_bytes`.
+    The option `lists` is the number of lists in use at a time. A list is replaced after `length` appends.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -302,9 +301,9 @@ class _BankOptions(StandardOptions, frozen=True):
 class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Transfers money between accounts, and reads all balances.
 
-    The `accounts` accounts start at 0 and may be overdrawn, so their total is always 0. A transfer also appends
-    its id to a list of the paying account. `audits` is the fraction of transactions that read the balances, one
-    after the other. A new bank replaces the old one after `length` transfers.
+    The accounts start at 0 and may be overdrawn, so their total is always 0. A transfer also appends its id to a
+    list that belongs to the paying account. An *audit* is a transaction that reads all balances, and `audits` is
+    the fraction of such transactions. After `length` transfers, a new set of accounts (a new bank) is used.
     """
 
     needed_checker = "transfers"
@@ -314,7 +313,7 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
         self.operations = ("txn", *self._options.read_operations)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return transfers and audits, mixed with single reads of the ids."""
+        """Return transfers and audits, mixed with reads of the lists of transfer ids."""
         options = self._options
 
         def step(_: Context, state: WriteState, draws: Draws) -> tuple[Step, WriteState]:
@@ -335,7 +334,7 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
         return stateful(step, WriteState(), seed=seed)
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
-        """Yield one read for each bank, which shows its balances and its ids at the same moment."""
+        """Yield one read for each bank, which returns its balances and its transfer ids atomically."""
         for number in dict.fromkeys(key.split("-")[1] for key in keys):
             accounts, ids = self._keys(number)
             yield Invocation(f="peek", args=((*accounts, *ids),), node=node)
@@ -349,7 +348,7 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
         return [(f, key) for f, key, _ in steps] == [("get", key) for key in accounts]
 
     def _keys(self, bank: int | str) -> tuple[list[str], list[str]]:
-        """Return the keys of a bank's balances, and those of its lists of ids."""
+        """Return the keys of a bank's balances, and the keys of its lists of transfer ids."""
         names = [f"{bank}-{account}" for account in range(self._options.accounts)]
         ids = [padded(f"transfers-{name}", self._options.key_bytes) for name in names]
         return [f"{COUNTER}{name}" for name in names], ids

@@ -102,9 +102,8 @@ class AgentMachine:
             raise NodeError(
                 f"{self.name}: cannot create a directory for the user {user}: {last_line(done.stderr)}"
             )
-        if (
-            done.stdout
-        ):  # the directory is new; a needless flush could make the server's unflushed changes durable
+        # Flush only if the directory is new, because a flush can also make the server's own changes durable.
+        if done.stdout:
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
 

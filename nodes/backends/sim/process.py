@@ -206,9 +206,8 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                if (
-                    self.kernel.stalls.active
-                ):  # this flush cannot block the event loop, so end the stall early
+                # This flush cannot block the event loop, so end the stall early.
+                if self.kernel.stalls.active:
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
             self.reach(Point.FLUSH)

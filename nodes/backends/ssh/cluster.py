@@ -170,9 +170,8 @@ class SshCluster(HostNetwork):
         return await asyncio.shield(self._lost)
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        if (
-            target == CLIENTS
-        ):  # the clients accept no connections, and a TCP handshake tests both directions anyway
+        # The clients accept no connections, and a TCP handshake tests both directions anyway.
+        if target == CLIENTS:
             source, target = target, source
         probe = connects if source == CLIENTS else self._agents[source].reach
         return await probe(self.machines[target].address, self._hosts.probe_port, timeout_s=timeout_s)

@@ -57,14 +57,13 @@ ON = "on|1|y|ye|yes|t|tr|tru|true"
 OFF = "off?|0|no?|f|fa|fal|fals|false"
 
 SINGLE_NODE_ADVICE = "Change that, or test this server alone with --nodes 1"
-"""The advice for a configuration file that prevents replication."""
 
 _PLAIN = r"[+-]?\.?[0-9][0-9.]{0,24} ?[a-z]{0,3}|on|off?|y|yes|n|no|t|true|f|false"
 _NEVER_PLAIN = (
     r".*(pass|secret|token|auth|ssl|tls|socket).*"
     r"|(.*[_.-])?(key|user|host|address|port|command|cmd|path|directory)|.*(dir|file|name)"
 )
-"""Options whose values are private text, even if they look like numbers, as in `requirepass 1234`."""
+"""The names of options whose values may be secret or host-specific even if numeric, as in `requirepass 1234`."""
 
 
 class Include(Struct, frozen=True):
@@ -92,9 +91,9 @@ class Rule(Struct, frozen=True, kw_only=True):
     repeats: bool = False
     """Whether every line that sets the option counts. Otherwise only the last line does."""
     unless: tuple[str, ...] = ()
-    """Options that disable this rule if the file gives one of them a value that matches no rule.
+    """Options that turn this rule off. Each does so if the file sets it to a value that no rule matches.
 
-    If no rule mentions such an option, its value must be true.
+    An option that has no rule of its own must also be set to true.
     """
 
 
@@ -129,11 +128,11 @@ class Dialect(Struct, frozen=True, kw_only=True):
     durable: Mapping[str, str]
     """The options that affect durability, with the defaults to assume until a server reports its values."""
     texts: Mapping[str, str]
-    """Maps a pattern of names to the pattern of their safe values. Other durable options must match `WORD`."""
+    """Maps a pattern of option names to the pattern of the values that are safe to copy."""
     left_out: str
     """The pattern of the options that are omitted because they would break the test cluster."""
     needed: Mapping[str, str]
-    """The values that Acked needs to clone, compare and reach nodes. Only `parameters` can override them."""
+    """The values that Acked needs to clone, compare and reach nodes. Only a scenario can override them."""
     reserved: tuple[str, ...]
     """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
@@ -175,7 +174,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
         )
 
     def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
-        """Yield the lines that are relevant to rules. A value may be secret, so the rule's name replaces it."""
+        """Yield the lines that rules examine. Each value may be secret, and is replaced by its rule's name."""
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
@@ -187,7 +186,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
     def _lines(
         self, file: Path, named_at: str, opened: list[Path], home: Path
     ) -> Iterator[ConfigLine | Include]:
-        """Yield the options, and also each include that refers to a file of this host outside `home`."""
+        """Yield a file's options, following includes. Also yield each include that leads outside `home`."""
         opened.append(file)
         if len(opened) > MAX_FILES:
             raise UsageError(
@@ -236,7 +235,7 @@ class Parameters:
             *(self._parse_parameter(str(name), value) for name, value in options.parameters.items()),
         )
         self.lines: list[ConfigLine] = []
-        """What to write into the server's file, in this order."""
+        """The lines to write into the server's configuration file, in order."""
         for layer in layers:
             replaced = {line.name for line in layer}
             self.lines = [*(line for line in self.lines if line.name not in replaced), *layer]
@@ -247,7 +246,7 @@ class Parameters:
         answers = files.answers if files else ()
         current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
         self.values = {**dialect.durable, **self.written, **current}
-        """The effective values. A value that the server reported wins, unless the option has changed since."""
+        """The effective values. A value reported by the server is preferred, unless the option changed later."""
         self.matched_rules = self._match_rules(
             config, {dialect.canonical(str(name)) for name in options.parameters}
         )
@@ -279,7 +278,7 @@ class Parameters:
         self.written[name] = self.values[name] = value
 
     def deployment(self, cluster: Iterable[str], warnings: Iterable[str]) -> Deployment:
-        """Return the adapter's description and warnings, together with those about the files and rules."""
+        """Return the adapter's description of the cluster and its warnings, plus the notes on the user's files."""
         files, rules = self._files or Configuration(files=()), self._dialect.rules
         read = (
             f"Acked also read {each}, which is next to your file and overrides it." for each in files.beside
@@ -294,7 +293,7 @@ class Parameters:
         return Deployment((*cluster, *read), (*warnings, *rule_warnings, *foreign))
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
-        """Implement `System.settings`. `shown` has the server's values, and `by_role` depend on a node's role."""
+        """Implement `System.settings`, given the values `shown` by a server and the options set `by_role`."""
         origins = {
             **dict.fromkeys(by_role, "Acked, by the node's role"),
             **{e.name: e.origin for e in self.lines},
@@ -308,7 +307,7 @@ class Parameters:
         ]
 
     def _match_rules(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
-        """Return the matching rules that warn, or raise SettingError. Options in `given` are exempt."""
+        """Return the matching rules that only warn, or raise SettingError. Options in `given` are not checked."""
         watched, met = config.configuration.watched if config.configuration else (), {}
         last = {line.name: line for line in watched}
         harmless = {name for name, line in last.items() if line.value is None}
@@ -335,7 +334,7 @@ class Parameters:
 
 
 def parameters_of(fix: Fix) -> dict[str, object]:
-    """Return the server's own options among the changes of a fix."""
+    """Return the server options that a fix changes. A fix maps paths such as `parameters.fsync` to new values."""
     return {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("parameters.")}
 
 
@@ -358,7 +357,7 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _copy_in(home: Path, path: Path) -> Path | None:
-    """Find the user's copy of an included file in `home`, preferring the longest matching suffix of `path`."""
+    """Look in `home` for a copy of the included file `path`. The longest matching suffix of `path` wins."""
     if not path.is_absolute() or path.is_relative_to(home.absolute()):
         return path
     copies = (home.joinpath(*path.parts[first:]) for first in range(1, len(path.parts)))

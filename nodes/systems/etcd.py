@@ -41,7 +41,7 @@ _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-in
 
 
 class EtcdClient:
-    """A client of one member. Followers forward writes to the leader, so the reply to a write names no node."""
+    """A client of one member. Followers forward writes, so a write's `Reply` does not say which node served it."""
 
     def __init__(self, machine: Machine, *, port: int, guarded: bool = False) -> None:
         self._machine = machine
@@ -49,7 +49,7 @@ class EtcdClient:
         self._http = aiohttp.ClientSession(_url(machine, port))
 
     async def append(self, key: str, element: int) -> Reply:
-        """Put a new key; if the client is `guarded`, in a transaction that first compares all keys of the list."""
+        """Put a new key. A `guarded` client uses a transaction that first checks that no list key has a lease."""
         put = {"key": _encoded(f"{key}/{element}")}
         if not self._guarded:
             await self.call("kv/put", **put)
@@ -69,7 +69,7 @@ class EtcdClient:
         return await self.get(key)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read the member's own state. All lists are read at the revision of the first."""
+        """Read the member's local state, without consulting the leader. All lists are read at one revision."""
         lists, revision = [], 0
         for key in keys:
             answer = await self.call("kv/range", **_range(key), serializable=True, revision=revision)
@@ -105,7 +105,7 @@ class EtcdSystem(SystemWithBuild):
     name = "etcd"
     client_class = EtcdClient
     key_bytes = 1500
-    disk_mb = 512  # it keeps five log files of 64 MB, and allocates a sixth in advance
+    disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (Mode.QUORUM,)
 
@@ -121,11 +121,10 @@ class EtcdSystem(SystemWithBuild):
         self._formed = False
 
     def contract(self) -> Contract:
-        """Return the contract: writes are on the disks of a majority, and reads are linearizable."""
+        """Return etcd's guarantees: writes are on the disks of a majority, and reads are linearizable."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the flags of the servers."""
         return describe_given(self._parameters, presets={}, defaults=_DEFAULTS)
 
     async def start(self, machine: Machine) -> None:
@@ -149,12 +148,10 @@ class EtcdSystem(SystemWithBuild):
         await machine.start("etcd", [self._build.current(machine, "etcd"), *arguments])
 
     async def form(self) -> None:
-        """Wait until the first node is the leader."""
         await until("a leader", self._lead_first, timeout_s=None)
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        """Return the member's role, Raft term and applied index."""
         answer = await self._ask(node, "maintenance/status")
         roles = {answer["header"]["member_id"]: Role.PRIMARY, None: Role.UNKNOWN}
         return NodeStatus(
@@ -178,7 +175,6 @@ class EtcdSystem(SystemWithBuild):
         return EtcdClient(self.machines[node], port=self.ports["client"], guarded=self._guarded)
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Spread the clients over all nodes."""
         return self.config.nodes[turn % len(self.machines)]
 
     async def _lead_first(self) -> bool:
@@ -229,5 +225,5 @@ def _encoded(text: str) -> str:
 
 
 def _range(key: str) -> dict[str, str]:
-    """Return the range of a list's keys; "0" is the character after "/"."""
+    """Return the key range that holds a list. It ends at "0", which is the next character after "/"."""
     return {"key": _encoded(f"{key}/"), "range_end": _encoded(f"{key}0")}

@@ -37,7 +37,6 @@ class SqliteProgramClient:
         self._machine = machine
 
     async def append(self, key: str, element: int) -> Reply:
-        """Insert a row."""
         await self.execute(f"INSERT INTO elements VALUES ({_literal(key)}, {element:d});")
         return Reply(node=self._machine.name)
 
@@ -51,7 +50,7 @@ class SqliteProgramClient:
         return Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)
 
     async def close(self) -> None:
-        """Do nothing: no connection outlives its operation."""
+        """Do nothing, because each operation opens and closes its own connection."""
 
     async def execute(self, statement: str) -> list[int]:
         """Return the numbers that a statement selects. A missing database is an error, and is not created."""
@@ -84,12 +83,10 @@ class LitestreamSystem(SystemWithBuild):
         return contract_for(Mode.ASYNC, self.config.nodes)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the settings of SQLite and of `litestream.yml`."""
         sqlite = {"journal_mode": "wal", "synchronous": "full"}
         return describe_given(self._parameters, presets=sqlite, defaults={"replica.sync-interval": "1s"})
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the programs, create the database, and choose the directory of the replica."""
         machine = self._machine = cluster.machines[self.config.nodes[0]]
         await super().setup(cluster)
         sqlite = await Build("sqlite", {}).program(machine, "sqlite3")
@@ -110,12 +107,12 @@ class LitestreamSystem(SystemWithBuild):
         self._process = await machine.start("litestream", [self._program, "replicate", "-config", path])
 
     async def form(self) -> None:
-        """Wait until the replica has its first file."""
+        """Wait until Litestream has written its first file to the replica directory."""
         find = ("find", self._replica, "-type", "f", "!", "-name", "*.tmp")
         await until("the first copy", lambda: output_of(self._machine, *find), timeout_s=None)
 
     async def status(self, node: str) -> NodeStatus:
-        """Return the number of rows."""
+        """Report the node as the primary, with the number of rows as its log position."""
         if self._process is None or self._process.returncode is not None:
             raise NodeError(f"{node}: litestream is not running")
         (rows,) = await SqliteProgramClient(self._machine).execute("SELECT count(*) FROM elements;")

@@ -28,15 +28,13 @@ from nodes.systems.sql.connections import AdminPool, SqlClient
 
 
 class _Dialect(NamedTuple):
-    """The driver and the statements for one type of server."""
-
     parse: Callable[[str], object]
     connect: Callable[[str, str], SqlClient]
     """Takes the URL and the name of the table."""
     error: type[Exception]
     create_table: str
     identity: str
-    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. A restart keeps the NAME."""
+    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. NAME survives a restart."""
     version: str
 
 
@@ -60,7 +58,8 @@ _POSTGRESQL = _Dialect(
     connect=lambda url, table: postgresql.PostgresClient(url, table=table),
     error=psycopg.Error,
     create_table=postgresql.CREATE_TABLE,
-    # Only a privileged user sees the directory. The timeline is not used: Patroni increments it on a restart.
+    # A server is named by its address and, if this user may see it, its data directory. The timeline would not
+    # identify a server, because Patroni increments it on a restart.
     identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(),"
     " (SELECT ' in ' || setting FROM pg_settings WHERE name = 'data_directory'), '|', started, '|',"
     " extract(epoch FROM clock_timestamp() - started)) FROM pg_postmaster_start_time() AS started"
@@ -120,7 +119,7 @@ class ManagedSystem(api.System):
         self._namesake = ""
 
     def contract(self) -> api.Contract:
-        # MANUAL, because nothing is known about the provider's elections, fencing and timeouts.
+        # Failover counts as manual, because nothing is known about the provider's elections, fencing and timeouts.
         contract = api.contract_for(self.config.mode, self.config.nodes, failover=api.Failover.MANUAL)
         contract = contract.with_reads(replicas_show_pending_writes=True).with_failover(reconnect_s=None)
         if contract.mode is Mode.ASYNC:
@@ -150,8 +149,8 @@ class ManagedSystem(api.System):
     async def identity(self, node: str) -> str:
         """Return the server's name, with a suffix if it has replaced another server with the same name.
 
-        Servers can share a name, for example behind a floating address. If the current server was already running
-        when the previous one last answered, it is a different server. A later start time may be just a restart.
+        Servers can share a name, for example behind a floating address. A new start time alone may only mean a
+        restart. But a server that started before the previous one last answered must be a different server.
         """
         asked_s = time.monotonic()
         if not (answer := await self._ask(self._dialect.identity)):
@@ -172,7 +171,7 @@ class ManagedSystem(api.System):
         return self._dialect.connect(self._url, self._table)
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Always try the endpoint, as an application does."""
+        """Send every client to the endpoint, even while it is failing."""
         return self.config.nodes[0]
 
     async def disconnect(self) -> None:

@@ -64,8 +64,8 @@ _NO_TIMEOUT_S = 3600.0
 class NatsClient:
     """A client of one server. The driver never reconnects, so no message is buffered or sent twice.
 
-    A batched read during a write can deadlock NATS 2.12.1. So without `batch_reads` the client uses batches only
-    to read several lists, which a run does after the writes have ended.
+    A batched read during a write can deadlock NATS 2.12.1. Unless `batch_reads` is set, the client therefore uses
+    batches only when it reads several lists at once. Acked does that only after all writes have ended.
     """
 
     def __init__(
@@ -96,11 +96,9 @@ class NatsClient:
         return Reply()
 
     async def get(self, key: str) -> Reply:
-        """Read a list from this server's replica."""
         return Reply(value=await self._read(key, batched=self._batch_reads), node=self._machine.name)
 
     async def peek(self, keys: Sequence[str]) -> Reply:
-        """Read several lists from this server's replica."""
         batched = self._batch_reads or len(keys) > 1
         return Reply(value=[await self._read(key, batched=batched) for key in keys], node=self._machine.name)
 
@@ -139,7 +137,7 @@ class NatsClient:
         return self._connection
 
     async def _note(self, error: Exception) -> None:
-        """Store the driver's error instead of logging it. A failed connect itself raises only "no servers"."""
+        """Store the driver's error, because the exception from a failed connect says only "no servers"."""
         self._error = error
 
     async def _read(self, key: str, *, batched: bool) -> list[int]:
@@ -211,7 +209,7 @@ class NatsSystem(SystemWithBuild):
 
     name = "nats"
     client_class = NatsClient
-    # No `Effect` describes `remove_server`. It is omitted here, so that checkers treat its effects as unknown.
+    # The effects of each operation. No `Effect` fits `remove_server`, so it is omitted, which means "unknown".
     operations: Mapping[str, Collection[Effect]] = {
         "add_consumer": (),
         "flip_bit": (Effect.BIT_FLIPPED,),
@@ -238,12 +236,11 @@ class NatsSystem(SystemWithBuild):
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
-        """Return the contract: writes are on the disks of a majority, and direct gets may be stale."""
+        """Return the guarantees: writes are on the disks of a majority, and direct gets may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
         return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the settings of `nats.conf`, and of the stream."""
         stream = {"num_replicas": len(self.config.nodes)}
         return describe_given(self._parameters, presets=stream, defaults={"jetstream.sync_interval": "2m"})
 
@@ -259,7 +256,7 @@ class NatsSystem(SystemWithBuild):
         await machine.start("nats", [self._build.current(machine, "nats-server"), "--config", path])
 
     async def form(self) -> None:
-        """Create the stream and wait for its replicas. Then flush the disks, so that its creation is durable."""
+        """Create the stream and wait for its replicas. Then flush the disks, so that the new stream is durable."""
         nodes = self.config.nodes
         stream = {
             "name": STREAM,
@@ -301,7 +298,6 @@ class NatsSystem(SystemWithBuild):
         return self._connect(self.machines[node])
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Spread the clients over all nodes."""
         return self.config.nodes[turn % len(self.machines)]
 
     async def promote(self, node: str, *, force: bool = False) -> None:
@@ -356,7 +352,7 @@ class NatsSystem(SystemWithBuild):
         return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
 
     async def flip_bit(self, node: str, *, files: str) -> str:
-        """Flip one bit, chosen by the seed, in the largest file whose path ends with the pattern `files`."""
+        """Flip one bit, chosen by the run's seed, in the largest file whose path ends with the pattern `files`."""
         machine = self.machines[node]
         find = ("find", machine.directory, "-type", "f", "-size", "+0", "-path", f"*{files}")
         lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()
@@ -386,7 +382,7 @@ class NatsSystem(SystemWithBuild):
                 "routes": [
                     f"nats://{endpoint(each, self.ports['cluster'])}" for each in self.machines.values()
                 ],
-                # Any replica may answer a direct get. Blocking it on the routes makes each read local.
+                # Any replica may answer a direct get. Forbid forwarding them, so that each read is served locally.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             }
         for path, value in self._parameters.items():
@@ -399,7 +395,7 @@ class NatsSystem(SystemWithBuild):
 
 
 class _Admin:
-    """The operator's access to the servers: their monitoring pages and the JetStream API. Raises NodeError."""
+    """Administrative access to the servers: their monitoring pages and the JetStream API. Raises NodeError."""
 
     def __init__(self, machines: Mapping[str, Machine], ports: Mapping[str, int]) -> None:
         self._machines = machines

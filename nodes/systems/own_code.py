@@ -19,7 +19,7 @@ from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
-    """Copy source code to remote machines: the paths `wanted` below `code`, and the extra files in `more`."""
+    """Copy to each remote machine the `wanted` paths of the source directory `code`, and the files in `more`."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
         package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)
@@ -56,8 +56,8 @@ class ConnectionPool:
     async def ask(self, address: Address, body: dict[str, Any], *, timeout_s: float) -> dict[str, Any]:
         """Return the answer to an idempotent request. If a pooled connection is broken, retry on a new one.
 
-        `timeout_s` applies separately to each connect, each greeting and each answer. Raises OSError,
-        TimeoutError or UnknownError.
+        Connecting, calling `greet` and waiting for the answer may each take `timeout_s`. Raises OSError,
+        TimeoutError, or UnknownError if the request was sent but not answered.
         """
         if idle := self._idle.get(address):
             with contextlib.suppress(UnknownError):
@@ -73,7 +73,6 @@ class ConnectionPool:
         return await self._ask_on(connection, address, body, timeout_s)
 
     def close(self) -> None:
-        """Close the idle connections."""
         for idle in self._idle.values():
             for connection in idle:
                 connection.close()

@@ -1,4 +1,4 @@
-"""Creates a copy of the source code of the reference store or the file mirror that contains a planted bug."""
+"""Plants a bug, to test that Acked finds it, in a copy of the source of the reference store or the file mirror."""
 
 import shutil
 from functools import cache
@@ -18,7 +18,7 @@ class EditError(Exception):
 
 
 def apply_edit(text: str, edit: Edit) -> str:
-    """Apply an edit to a module's text. Raises EditError unless `before` occurs exactly once."""
+    """Apply an edit to a module's text. Raises EditError unless `edit.before` occurs exactly once."""
     found = text.count(edit.before)
     if found != 1:
         raise EditError(f"{edit.module} contains this text {found} times, instead of once: {edit.before!r}")
@@ -26,9 +26,9 @@ def apply_edit(text: str, edit: Edit) -> str:
 
 
 def source_tree(bug: Bug) -> Path:
-    """Return a directory with an edited copy of `nodes`, which is removed at exit. Raises EditError."""
+    """Copy `nodes` to a temporary directory, plant the bug there, and return the directory. Raises EditError."""
     scratch = Scratch()
-    # The workers of a process pool skip `atexit` handlers.
+    # Delete the directory at exit. `atexit` would not work, because the workers of a process pool skip it.
     Finalize(None, scratch.close, exitpriority=0)
     directory = scratch.path
     packages = ("mirror", "reference", "systems/sqlite") if bug.name in bugs.BUGS else ("reference",)

@@ -1,7 +1,8 @@
 """Tests a system that is described by a YAML file instead of a Python adapter (docs/how-to/write-an-adapter.md).
 
-The file gives the static facts: a node's command, the ports, the timeouts and the contract. All other requests go
-to a client program. Each request lists the servers, so the program needs no state and can be restarted.
+The file gives a node's start command, the ports, the timeouts and the system's guarantees (its contract). For
+everything else, such as reads, writes and status, Acked sends requests to a client program that the user provides.
+Each request lists the servers, so the program needs no state and can be restarted.
 """
 
 import re
@@ -84,7 +85,7 @@ class _Guarantees(Options, frozen=True):
 class ProgramSystem(System):
     """Your own server, driven by a client program in any language. `--system FILE.yaml` gives its settings."""
 
-    modes = tuple(Mode)  # the settings narrow them
+    modes = tuple(Mode)  # `__init__` replaces this with the modes in the file
     switchover_by = "the client program"
 
     def __init__(self, config: SystemConfig) -> None:
@@ -135,7 +136,7 @@ class ProgramSystem(System):
         )
 
     async def setup(self, cluster: Cluster) -> None:
-        """Start the client program, and copy the files that `start` names to machines that cannot see them."""
+        """Start the client program, and copy the files named in the start command to each remote machine."""
         await self._program.start()
         for machine in cluster.machines.values():
             own = self._placeholders_of(machine)
@@ -145,7 +146,7 @@ class ProgramSystem(System):
                     await output_of(machine, "chmod", "u+x", copy)
 
     async def start(self, machine: Machine) -> None:
-        """Start the server. Before a restart, the client program may readmit the node and add arguments."""
+        """Start the server. On a restart, first send `rejoin`, whose answer may add command-line arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
         if stale := machine.name in self._replaced and machine.name in self.pinned and not blank:
@@ -166,12 +167,11 @@ class ProgramSystem(System):
         await machine.start("server", argv)
 
     async def form(self) -> None:
-        """Repeat the request `form` until it succeeds."""
         await self._ask_until_success("form", self.config.nodes[0], Any, None)
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        if self._last_error and not self._formed:  # the message about a failed start quotes this
+        if self._last_error and not self._formed:  # Acked shows this error if the cluster does not start
             raise NodeError(f"`form` still fails: {self._last_error}")
         status: NodeStatus = await self._ask("status", node, _Status)
         return status
@@ -201,7 +201,6 @@ class ProgramSystem(System):
         return await self._ask("version", node, str)
 
     async def _ask(self, f: str, node: str, answer: Any, **more: Any) -> Any:
-        """Return the value of the program's answer, which must have the type `answer`."""
         servers = {"server": self._server(node), "servers": list(map(self._server, self.machines))}
         try:
             reply = await self._program.request({"f": f, **servers, **more})

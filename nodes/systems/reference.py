@@ -1,8 +1,8 @@
-"""The system `reference`: the adapter for Acked's reference store, and the fuzzer's choice of its settings.
+"""The system `reference`: the adapter for the reference store, a replicated key-value store that is part of Acked.
 
-`draw_setup` generates the nodes, settings and load for a seed. It prefers values that matter for the seed's
-faults, such as long client timeouts with slow disks, or more reads with wrong clocks. Do not reorder the random
-choices: that changes the scenario of every seed, and the tests and documentation refer to specific seeds.
+For the fuzzer, `draw_setup` generates the nodes, settings and load from a random seed. It prefers values that suit
+the planned faults, such as long client timeouts with slow disks. Do not reorder the random choices: that changes
+the scenario of every seed, and the tests and documentation refer to specific seeds.
 """
 
 import asyncio
@@ -68,7 +68,7 @@ _PACES = (
     (3.0, 2.5),
     (0.1, 0.0),
 )
-"""Pairs of a factor for the rate, and the length of the clients' alternating work and pause periods."""
+"""Pairs of a factor for the operation rate, and the seconds for which clients alternately work and pause."""
 
 _THRESHOLDS: Mapping[str, Sequence[int]] = {
     "batch_bytes": (1, 300, 2000),
@@ -111,7 +111,7 @@ def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
 
 
 def _biased_chance(draws: Draws, wanted: SetupConstraints, probability: float, *effects: Effect) -> bool:
-    """Return True with this probability, or 2.5 times as often if a fault may have one of the effects."""
+    """Return True with this probability, or 2.5 times as often if a planned fault may have one of the effects."""
     return draws.chance(probability * (1 if wanted.effects.isdisjoint(effects) else 2.5))
 
 
@@ -217,7 +217,7 @@ class _OtherOptions(PortOptions, frozen=True):
 
     failover: Annotated[Failover, Meta(description="who chooses a new primary")] = Failover.AUTOMATIC
     visibility: Annotated[Visibility, Meta(description="when a write becomes readable")] = Visibility.ON_ACK
-    isolation: IsolationLevel = "serializable"  # the store runs one transaction at a time, at every level
+    isolation: IsolationLevel = "serializable"  # ignored, because the store runs one transaction at a time
     sync_set: Annotated[
         Sequence[str],
         Meta(description="the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
@@ -302,7 +302,6 @@ class ReferenceSystem(System):
         return contract.with_reads(apply_delay_s=late_ms / 1000)
 
     async def setup(self, cluster: Cluster) -> None:
-        """Record the nodes' addresses, and install the store where necessary."""
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
@@ -319,7 +318,7 @@ class ReferenceSystem(System):
         deadline = loop.time() + FORM_S
         while True:
             try:
-                # Wait long for the answer: after a timeout, the node would refuse a second bootstrap.
+                # Use a long timeout. A retry would fail if the first request had already taken effect.
                 await self._send_command(first, {"op": "bootstrap"}, max(ANSWER_S, deadline - loop.time()))
             except (NodeError, OperationFailed) as error:
                 if loop.time() > deadline:
@@ -362,7 +361,7 @@ class ReferenceSystem(System):
         self._connections.close()
 
     def client(self, node: str) -> "ReferenceClient":
-        """Return a client that reads on `node`, whatever the node's role."""
+        """Return a client that always reads from `node`, even if it is a replica."""
         return self._client(node, 0)
 
     def routed_client(self, process: int) -> "ReferenceClient":
@@ -384,11 +383,11 @@ class ReferenceSystem(System):
             raise ValueError(f"an incomplete node event: {error}") from error
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
-        """Return the directory of truncated entries."""
+        """Return the directory in which the store saves the log entries that it has truncated."""
         return (f"{machine.directory}/store/cut",)
 
     def _timeouts(self) -> tuple[Timeout, ...]:
-        """Return the store's timeouts. An isolated primary steps down after lease plus election."""
+        """Return the store's timeouts. An isolated primary steps down after `lease_ms + election_ms`."""
         lease, election, *others = (
             Timeout(name, self._settings.get(name, default_of(name)) / 1000, 0.001)
             for name in ("lease_ms", "election_ms", "degrade_after_ms", "give_up_after_ms")
@@ -416,7 +415,6 @@ class ReferenceSystem(System):
         return str(self._settings.get("code") or OWN_CODE)
 
     async def _status(self, node: str) -> dict[str, Any]:
-        """Return a node's status. Raises NodeError if the node does not answer."""
         try:
             address = self._addresses[node]
             answer = await self._connections.ask(address, {"op": "status"}, timeout_s=ANSWER_S)
@@ -530,11 +528,10 @@ _EVENTS: dict[str, type[NodeEvent]] = {
     "restored": Restored,
     "damaged": Damaged,
 }
-"""Maps the store's event names to event types. The fields have the same names in both, except for `at`."""
+"""Maps the names of the events that a node logs to their types. Only the field `at` is renamed, to `at_ns`."""
 
 
 def _check(options: _OtherOptions, config: SystemConfig) -> None:
-    """Raise SettingError for settings that contradict each other, the nodes or the mode."""
     if unknown := [name for name in options.sync_set if name not in config.nodes]:
         raise SettingError("sync_set", f"no node is called {', '.join(unknown)}", config.nodes)
     if options.code is not None and not Path(options.code, "nodes", "reference").is_dir():

@@ -91,7 +91,7 @@ class Build:
                 raise SettingError(name, f'{name} is a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
             raise SettingError("upgrade_to", f"the nodes begin with {version} already")
-        # The slash marks the setting as a path to code, which a recorded run may use only with --trust.
+        # Acked recognizes a path by its slash, and requires --trust before it runs a path from a recorded run.
         if directory is not None and not (isinstance(directory, str) and "/" in directory):
             raise SettingError("build", f"build is a path with a slash, such as ./out, not {directory!r}")
         self._system = system
@@ -102,7 +102,8 @@ class Build:
         self._paths: dict[tuple[str, str], str] = {}
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
-        # Check ownership now. In a rootless run's user namespace, root and all other users have the same ID.
+        # Look up releases now, because that checks who owns their files. Later, a run without root enters a user
+        # namespace, in which root cannot be distinguished from other users.
         self._release: Release | AckedError | None = None
         fallback = [] if version or directory or SOURCES[system].debian else _versions(system)
         fallback = [each for each in fallback if each != self.upgrade_to]
@@ -111,7 +112,7 @@ class Build:
             self._release = _look_up(system, version)
 
     async def program(self, machine: Machine, name: str) -> str:
-        """Return the path of a program on a machine. Call this in `setup`, first for the server itself.
+        """Return the path of a program on a machine. Call this in `setup`, starting with the server's program.
 
         Without `version` and `build`, `name` is an absolute path or is looked up on the machine's PATH. If it is
         missing and Debian does not package the server, the newest installed release is used.
@@ -149,12 +150,12 @@ class Build:
         return self.upgrade_to or ""
 
     def current(self, machine: Machine, name: str) -> str:
-        """Return the path of a program that `program` has found, in the release that the machine has now."""
+        """Return a program's path in the machine's current release, which an upgrade may have changed."""
         build = self._upgrade if self._upgrade and machine.name in self._upgraded else self
         return build._paths[machine.name, name]
 
     async def directory_on(self, machine: Machine) -> str | None:
-        """Return the directory of the build on a machine; None without `version` and `build`."""
+        """Return the build's directory on a machine, or None if the machine's own package is used."""
         directory = self._directory()
         if directory is None:
             return None
@@ -176,9 +177,8 @@ class Build:
         """Implement `System.origin` for the first program that was found on a node."""
         machine, path = self._servers[node]
         file = await output_of(machine, "stat", "--dereference", "--format=%d %i %s %z", path)
-        key = repr(
-            ("sha256", type(machine), machine.address, path, file)
-        )  # hashing mysqld takes half a second
+        # Cache the hash, because hashing mysqld takes half a second.
+        key = repr(("sha256", type(machine), machine.address, path, file))
         listed = sharing.recall(key) or sharing.keep(
             key, await output_of(machine, "sha256sum", "--zero", path)
         )
@@ -196,7 +196,7 @@ class Build:
         )
 
     async def which_release(self, node: str) -> str:
-        """Describe a node's version and how to run another. The result is empty until `program` is called."""
+        """Tell the user which version a node ran, and how to choose another. Empty until `program` is called."""
         if node not in self._servers:
             return ""
         machine, path = self._servers[node]
@@ -241,32 +241,29 @@ class SystemWithBuild(System):
     _build: Build
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the server on each machine."""
         for machine in cluster.machines.values():
             await self._build.program(machine, SOURCES[self.name].programs[0])
 
     async def origin(self, node: str) -> ServerOrigin:
-        """Return where the server came from."""
         return await self._build.origin(node)
 
     async def upgrade(self, node: str) -> str:
-        """Give the node the release that `upgrade_to` names."""
+        """Make the node use the release `upgrade_to` at its next start."""
         return self._build.upgrade(node)
 
     async def which_release(self, node: str) -> str:
-        """Describe a node's version and how to run another."""
         return await self._build.which_release(node)
 
 
 def installed(system: str, version: str) -> Release | None:
-    """Return a release, or None if it is not installed. Raises DirectoryError if the release must not be used."""
+    """Return a release, or None if it is not installed. Raises DirectoryError if it is unsafe or was moved."""
     for root in roots():
         directory = root / f"{system}-{version}"
         if os.access(directory / RECORD, os.R_OK):
             for way in dict.fromkeys((directory, directory.resolve())):
                 require_trusted_permissions(way)
             release = json_lines.read_record(directory / RECORD, Release)
-            # conda-forge's programs contain the path of their directory.
+            # A release cannot be moved, because conda-forge's programs contain the path of their directory.
             if Path(release.directory) != directory:
                 raise DirectoryError(
                     f"{directory} was moved from {release.directory}: remove it, and install it again"
@@ -304,7 +301,7 @@ def public_mode(mode: int) -> int:
 
 
 def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iterator[Check]:
-    """Yield a check for each server that a system needs. It lists the available builds, or how to install one.
+    """Check that each server which a system needs is installed. Each result lists builds, or how to get one.
 
     If a scenario's `settings` are given, only the build that they select is considered.
     """
@@ -337,14 +334,13 @@ def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iter
 
 
 def _versions(system: str) -> list[str]:
-    """Return the versions that have a directory among the releases, the newest last."""
     patterns = (f"{glob.escape(str(root))}/{system}-*" for root in roots())
     found = {path.rpartition("-")[2] for each in patterns for path in glob.glob(each)}  # noqa: PTH207
     return sorted(filter(VERSION.fullmatch, found), key=lambda each: [*map(int, each.split("."))])
 
 
 def _look_up(system: str, version: str) -> Release | AckedError:
-    """Return a release, or the error that a run raises once it needs the release."""
+    """Return a release. An error is returned instead of raised, so that it is raised only on first use."""
     missing = MissingError(f"{system} {version} is not installed: {how_to_install(system, version)}")
     try:
         return installed(system, version) or missing
@@ -401,7 +397,7 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     conda: str | None = None
     wheel: str | None = None
     pins: Mapping[str, tuple[str, ...]] = {}
-    """The SHA-256 of the x86-64 and ARM wheels, for releases that known issues need and conda-forge lacks."""
+    """The SHA-256 hashes of the x86-64 and ARM wheels, by version, for releases that conda-forge lacks."""
     suggested: str = ""
     """The conda-forge release to suggest for a server that Debian 12 lacks."""
     namesake: str | None = None

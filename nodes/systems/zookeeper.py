@@ -34,7 +34,7 @@ from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 _JVM = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
-"""A small JVM that starts quickly, and writes nothing to /tmp, which local machines share."""
+"""Options for a small JVM that starts quickly. It must not write to /tmp, which local machines share."""
 
 _RESERVED = ("datadir", "clientport", "clientportaddress", "admin.enableserver")
 _PRESETS = {"preAllocSize": 1024, "tickTime": 500, "initLimit": 20, "syncLimit": 5}
@@ -44,7 +44,7 @@ _CONNECT_S = 0.5
 
 
 class _LastWarning(logging.Logger):
-    """Stores the driver's last warning instead of printing it. Only the warning explains a failed connect."""
+    """Stores the driver's last warning, which is the only place where the driver says why it cannot connect."""
 
     text = "no answer"
 
@@ -65,7 +65,7 @@ class ZooKeeperClient:
         self._driver.start_async()
 
     async def append(self, key: str, element: int) -> Reply:
-        """Create a sequential child. A follower forwards it to the leader, so the reply names no node."""
+        """Create a sequential child. Followers forward writes, so the `Reply` does not name a node."""
         await self._call("create_async", f"{_path(key)}/{element}_", sequence=True, makepath=True)
         return Reply()
 
@@ -78,7 +78,7 @@ class ZooKeeperClient:
         return Reply(value=[await self._read(key) for key in keys], node=self._node)
 
     async def close(self) -> None:
-        """End the session in a thread of the driver, because this blocks while the server is unresponsive."""
+        """End the session in a background thread, because closing blocks while the server is unresponsive."""
 
         def stop() -> None:
             self._driver.stop()
@@ -134,11 +134,10 @@ class ZooKeeperSystem(SystemWithBuild):
         self._commands: dict[str, list[str]] = {}
 
     def contract(self) -> Contract:
-        """Return the contract: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
+        """Return the guarantees: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
         return contract_for(Mode.QUORUM, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the settings of `zoo.cfg`."""
         return describe_given(self._parameters, presets=_PRESETS, defaults={"forceSync": "yes"})
 
     async def setup(self, cluster: Cluster) -> None:
@@ -162,7 +161,7 @@ class ZooKeeperSystem(SystemWithBuild):
         await machine.start("zookeeper", [*self._commands[machine.name], path])
 
     async def form(self) -> None:
-        """Wait until all servers serve. Then flush the disks: ZooKeeper does not flush its first snapshot."""
+        """Wait for all servers. Then flush the disks, because ZooKeeper does not flush its first snapshot."""
         await wait_for_roles(self)
         for machine in self.machines.values():
             await machine.flush(machine.directory, file_system=True)
@@ -185,7 +184,6 @@ class ZooKeeperSystem(SystemWithBuild):
         return ZooKeeperClient(self.machines[node], port=self.ports["client"])
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Spread the clients over all nodes."""
         return self.config.nodes[turn % len(self.machines)]
 
     def _configuration(self, machine: Machine) -> str:
@@ -204,7 +202,6 @@ class ZooKeeperSystem(SystemWithBuild):
         return "".join(f"{name}={value}\n" for name, value in settings.items())
 
     async def _server_stats(self, node: str) -> dict[str, str]:
-        """Return the fields of the answer to the command `srvr`."""
         async with asking(node):
             reader, writer = await asyncio.open_connection(self.machines[node].address, self.ports["client"])
             with contextlib.closing(writer):

@@ -39,7 +39,6 @@ class Postgres:
         return account.home
 
     async def initialize(self, machine: Machine, directory: str) -> None:
-        """Create the cluster with the clients' table."""
         account, programs = self._accounts[machine.name], self._programs[machine.name]
         schema = (
             CREATE_TABLE.format(table=TABLE),
@@ -52,10 +51,8 @@ class Postgres:
         await output_of(machine, "mv", f"{account.home}/pg", directory)
 
     def command(self, machine: Machine, directory: str) -> list[str]:
-        """Return the command of the server.
-
-        The server always has PID 2 in its namespace, so it accepts a `postmaster.pid` from another machine.
-        """
+        # The server always has PID 2 in its namespace. It therefore finds its own PID in a `postmaster.pid` that
+        # was replicated from the other machine, and treats the file as stale.
         options = (
             f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
         )
@@ -73,7 +70,6 @@ class Postgres:
             await admin.close()
 
     async def inspect(self, machine: Machine, directory: str) -> Inspection:
-        """Check all tables and indexes with `pg_amcheck`."""
         argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
         done = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
         lines = (done.stdout + done.stderr).decode(errors="replace").splitlines()

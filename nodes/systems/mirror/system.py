@@ -1,7 +1,8 @@
 """The system `mirror`: runs an application on Acked's file mirror, and acts as the mirror's operator.
 
-The mirror replicates a directory between two nodes, called sides. A third node is the witness. The application
-(SQLite or PostgreSQL) runs on the primary side, and is not aware of the replication.
+The mirror replicates a directory between two nodes, called sides. A third node, the witness, records which side is
+the primary. Each promotion starts a new generation (an epoch). The application (SQLite or PostgreSQL) runs on the
+primary side, and is not aware of the replication.
 """
 
 import asyncio
@@ -54,11 +55,11 @@ from nodes.systems.sqlite import system as sqlite
 ANSWER_S = 1.0
 FORCE_S = 10.0
 ATTEMPTS = 3
-"""A resynchronization that has been started more often than this no longer counts as progress."""
+"""After this many attempts, a side that is still resynchronizing is no longer reported as joining."""
 OPEN_S = 60.0
 """How long an application may take to recover on the secondary's files."""
 
-_FILE = "/dev/shm/mirror.toml"  # noqa: S108 - each machine has its own, and a full disk does not affect it
+_FILE = "/dev/shm/mirror.toml"  # noqa: S108 - each machine has its own /dev/shm, which a full disk does not affect
 _ROLES = {
     State.PRIMARY: Role.PRIMARY,
     State.ALONE: Role.PRIMARY,
@@ -117,7 +118,7 @@ class MirrorSystem(System):
         """Where the application finds its data on each side."""
 
     def contract(self) -> Contract:
-        """Return the contract of the mode. A former primary is fenced by the mirror, not by the application."""
+        """Return the mode's guarantees. A former primary is fenced by the mirror, not by the application."""
         degrades = self._options.alone_after_ms > 0
         contract = contract_for(
             self._mode,
@@ -134,14 +135,13 @@ class MirrorSystem(System):
         self._code = planting.source_with_bug(bug) if bug else OWN_CODE
         self._application: Application = sqlite.Sqlite(self._options, port, self._code)
         if self._options.application == "postgresql":
-            from nodes.systems.mirror.postgresql import Postgres  # only this needs a driver
+            from nodes.systems.mirror.postgresql import Postgres  # needs the optional driver psycopg
 
             require_users("postgresql", cluster)
             self._application = Postgres(port)
         await own_code.install(cluster, self._code, sqlite.FILES, {"mfusepy.py": _source_of("mfusepy")})
 
     async def start(self, machine: Machine) -> None:
-        """Write the mirror's configuration file, and start its process."""
         home = machine.directory if machine.name == self._witness else await self._application.home(machine)
         mount = self._directories[machine.name] = f"{home}/mount"
         fields = {
@@ -168,7 +168,7 @@ class MirrorSystem(System):
         )
 
     async def form(self) -> None:
-        """Promote the first side by force, and wait until the witness records that the second is in sync."""
+        """Promote the first side by force, and wait until the witness records that the second side is in sync."""
         first, second = self._sides
         for node in self.machines:
             await until(f"{node} to start", partial(self._ask, node), timeout_s=None)
@@ -180,7 +180,7 @@ class MirrorSystem(System):
         await until("the first resynchronization", in_sync, timeout_s=None)
 
     async def status(self, node: str) -> NodeStatus:
-        """Return a node's role. Offsets count the changes of one generation."""
+        """Return a node's status. Its log position is the number of file changes in the current generation."""
         answer = await self._ask(node)
         state, position = answer["state"], answer.get("position")
         return NodeStatus(
@@ -206,7 +206,7 @@ class MirrorSystem(System):
             raise OperationFailed(f"{node} refuses: {reason}")
 
     async def switch_over(self, node: str) -> None:
-        """Stop the primary until `node` takes over. Then restart it, unless a fault killed the marker process."""
+        """Stop the primary, wait until `node` takes over, and restart the former primary."""
         if (await self._ask(node))["state"] != State.SECONDARY:
             raise OperationFailed(f"{node} is not an in-sync secondary")
         (old,) = (self.machines[side] for side in self._sides if side != node)
@@ -214,6 +214,7 @@ class MirrorSystem(System):
         async def has_taken_over() -> bool:
             return (await self.status(node)).role is Role.PRIMARY
 
+        # A fault that kills the node also kills this idle process. In that case, the node must stay down.
         marker = await old.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         try:
             await self._processes[old.name].stop()
@@ -224,7 +225,7 @@ class MirrorSystem(System):
                 await marker.stop()
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Rank two sides by generation, and then the primary first. Return None if a side is inconsistent."""
+        """Compare two sides by generation. In a tie, the primary is ahead. None means a side is inconsistent."""
         ranks = []
         for node in (one, other):
             answer = await self._ask(node)
@@ -238,7 +239,7 @@ class MirrorSystem(System):
         return (ranks[0] > ranks[1]) - (ranks[0] < ranks[1])
 
     async def open_copy(self, node: str) -> None:
-        """Start the application on a copy of the secondary's files, as they were between two changes."""
+        """Copy the secondary's files while no change is being applied, and start the application on the copy."""
         machine = self.machines[node]
         copy = f"{await self._application.home(machine)}/copy"
 
@@ -266,7 +267,6 @@ class MirrorSystem(System):
         return _CountingClient(client, self._ask) if self._options.alone_after_ms else client
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Try the sides in turn."""
         return self._sides[turn % 2]
 
     async def disconnect(self) -> None:
@@ -290,10 +290,7 @@ class MirrorSystem(System):
 
 
 class _CountingClient:
-    """Marks a write as degraded, unless the side reports no unreplicated flush since the write began.
-
-    The application cannot detect this itself. A side continues alone only after the witness has recorded that.
-    """
+    """A client that marks a write as degraded if the primary may have flushed it without replicating it."""
 
     def __init__(self, client: Any, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
         self._client, self._status = client, status
@@ -315,7 +312,6 @@ def _files(machine: Machine) -> str:
 
 
 def _source_of(module: str) -> bytes:
-    """Return a module's source code without importing it."""
     spec = importlib.util.find_spec(module)
     assert spec is not None and spec.origin is not None, "Acked depends on it"
     return Path(spec.origin).read_bytes()

@@ -2,7 +2,7 @@
 
 Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
 connection, or if the server rolled it back. After any other error the outcome is unknown. A reply is never marked
-as degraded, because neither server informs the client when it stops waiting for replicas.
+as degraded (under-replicated), because the servers do not tell the client when they stop waiting for replicas.
 """
 
 from collections.abc import Mapping, Sequence
@@ -70,7 +70,7 @@ class MySQLClient:
         return Reply(value=[_elements(lists.get(key)) for key in keys], node=self._node)
 
     async def begin(self, level: str) -> None:
-        """Begin a transaction; a read-only server refuses that."""
+        """Begin a transaction. This fails on a read-only server."""
         await self.execute(f"SET TRANSACTION ISOLATION LEVEL {level}")
         await self.execute("START TRANSACTION READ WRITE")
 
@@ -110,13 +110,10 @@ class MySQLClient:
 
 
 class GaleraClient(MySQLClient):
-    """A client for Galera, where a commit that fails with a deadlock error may still be applied by other nodes.
-
-    A node returns that error if it loses its quorum during the commit.
-    """
+    """A client for Galera. If a node loses its quorum, a commit can return a deadlock error yet take effect."""
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send a statement. A conflict is a definite failure only if the statement does not commit."""
+        """Send a statement. If it is a commit or runs in autocommit mode, a conflict has an unknown outcome."""
         commits = statement == "COMMIT" or not (
             self._connection and self._connection.get_transaction_status()
         )

@@ -33,10 +33,10 @@ NO_BINLOG = "no-binlog"
 
 _PERSISTED = "mysqld-auto.cnf"
 _SKIPPED = "\0"
-"""The value of `log_bin` after `skip-log-bin`. Any other value, even OFF, is the name of the log."""
+"""Stands for `skip-log-bin` as a value of `log_bin`. OFF cannot, because the server takes it as a file name."""
 
 _OTHER_GROUP = "group."
-"""The prefix under which an omitted group, such as [mysqld@replica], is reported. Only some servers read it."""
+"""Acked omits groups that only some servers read, such as [mysqld@replica], and reports them with this prefix."""
 _OTHER_PROGRAMS = r"(mysqld|mariadbd?)[-_](?![0-9]).*|mysqldump"
 
 _LINE = re.compile(
@@ -46,7 +46,7 @@ _LINE = re.compile(
 )
 _PREFIX = "(skip_|disable_|enable_)?"
 
-# The other flavor ignores these options if they have the prefix `loose`, so contracts and fixes must not use them.
+# With the prefix `loose`, the other server silently ignores these options, so Acked must ignore them too.
 _ONLY_MYSQL = ("rpl_semi_sync_master_wait_for_slave_count",)
 _ONLY_MARIADB = ("debug_no_sync",)
 
@@ -67,10 +67,10 @@ _OF_PLUGINS = (
 )
 """The options of plugins and components that Acked does not load."""
 _LEFT_OUT = (
-    # filters, and sizes that may not fit
+    # replication filters, and sizes that may be too large for a test machine
     r"(replicate|binlog)_(wild_)?(do|ignore|rewrite)_(db|table)|(?!max_(binlog|relay_log)_size).*_(size|size_max|buffer|capacity|capacity_max)|innodb_buffer_pool_.*"
     r"|innodb_(dedicated_server|log_files_in_group|undo_tablespaces)|large_pages|memlock|performance_schema.*"
-    # options that would lock out clients, replicas or the operator
+    # options that would lock out clients, replicas or Acked's administrative connections
     r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
     r"|.*read_only|innodb|innodb_force_recovery|lower_case_table_names|.*encrypt.*|name_resolve"
     r"|gtid_.*|.*expire_logs.*|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
@@ -202,7 +202,7 @@ class Flavor(Struct, frozen=True, kw_only=True):
 
 
 def applies_to_version(origin: str, version: str) -> bool:
-    """Return whether a server reads the line at `origin`, which may be in a group such as [mysqld-8.4]."""
+    """Return False if the line at `origin` is in a group for another server version, such as [mysqld-5.7]."""
     group = re.search(r" in \[\w+-([0-9.]+)\]$", origin)
     return group is None or version.startswith(f"{group[1]}.")
 
@@ -217,10 +217,10 @@ def filter_for_version(files: Configuration, version: str) -> Configuration:
 
 
 def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
-    """Return the omitted options that the server's `--help` does not list, and that it may therefore reject.
+    """Return the options that Acked omits from the files and that are missing from the server's `--help` listing.
 
-    The caller must test them on the server, which still accepts some removed options. If the files load a plugin
-    that Acked does not load, any name could be valid. Then only likely misspellings of listed names are returned.
+    These may be invalid. The caller must test them on the server, because it still accepts some removed options.
+    If the files load a plugin that Acked does not load, only likely misspellings of listed names are returned.
     """
     foreign = {PLUGIN_LOAD_ADD, "early_plugin_load"} & files.left_out.keys()
     listed = set(map(flavor.dialect.canonical, re.findall(r"^  (?:-., )?--([\w-]+)", listing, re.MULTILINE)))
@@ -283,14 +283,14 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
     for name, value in found:
         if not re.fullmatch(r"[\w.]{1,128}", name, re.ASCII):
             raise UsageError(f"{file}:1: a setting has an invalid name")
-        # Not every variable is also an option. The semi-sync variables are, and imply that their plugin is loaded.
+        # Some variables are not valid as startup options, so the lines are marked as loose. Semi-sync variables
+        # are the exception: they are valid options, and show that the semi-sync plugin is loaded.
         yield ConfigLine(
             _canonical(True, name), " ".join(str(value).split()), f"{file}:1", loose="semi_sync" not in name
         )
 
 
 def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
-    """Yield a line in normalized form. A list of plugins becomes one line for each plugin."""
     prefix, _, rest = line.name.partition("_")
     if prefix in ("skip", "disable", "enable") and rest == "log_bin":
         yield replace(
@@ -317,7 +317,7 @@ def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
 
 
 def _canonical(renamed: bool, name: str) -> str:
-    """Return an option's canonical name. MySQL (`renamed`) accepts "slave" for "replica", except in semi-sync."""
+    """Return an option's canonical name. With `renamed` (MySQL), "slave" becomes "replica" except in semi-sync."""
     name = name.lower().replace("-", "_").removeprefix("loose_")
     return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
 
@@ -338,7 +338,7 @@ def _dialect(groups: str, replica: str, durable: Mapping[str, str], needed: Mapp
     following = {f"log_{replica}_updates": "1", f"skip_{replica}_start": "1"}
     is_mysql = replica == "replica"
     only_mysql = {
-        "no-id": replace(_NO_REPLICA, names="server_id", values="0+"),  # MariaDB makes it 1
+        "no-id": replace(_NO_REPLICA, names="server_id", values="0+"),  # MariaDB would change 0 to 1
         "no-grants": replace(_NO_REPLICA, names="skip_grant_tables"),  # it implies skip_networking
     }
     return Dialect(

@@ -1,4 +1,4 @@
-"""The system `galera`: MariaDB Galera Cluster, with its settings, its risks and their fixes.
+"""The system `galera`: MariaDB Galera Cluster, with the settings that can lose writes (risks) and their fixes.
 
 Every member can accept writes. Like a proxy, Acked sends all clients to one member, the *writer*, and reports that
 node as the primary. A node's position is the sequence number of its last write set. A server that starts without a
@@ -53,7 +53,7 @@ _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock
 _TIMEOUTS = {"evs.suspect_timeout": "PT5S", "evs.inactive_timeout": "PT15S"}
 _PERIOD = re.compile("P?(?:{0}D)?T?(?:{0}H)?(?:{0}M)?(?:{0}S?)?".format(r"([0-9]*\.?[0-9]+)"))
 _REJOIN_S = 40.0
-"""Time for a restart, a new view and a state transfer."""
+"""The time that a node may need to restart, rejoin the cluster and receive a state transfer."""
 _MANUAL = "https://galeracluster.com/library/documentation/"
 _PROVIDER_PATH = f"parameters.{PROVIDER_OPTIONS}"
 
@@ -103,12 +103,11 @@ class GaleraSettings(BaseSettings):
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a node has `shown`. Only the provider options that the user set are listed."""
+        """Return the settings that a node reports in `shown`. Only the user's provider options appear."""
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
         return [*self.parameters.describe(own), ServerSetting("version", shown["version"], "the server")]
 
     def deployment(self) -> Deployment:
-        """Describe the cluster."""
         cluster = f"Cluster: {', '.join(self.contract.nodes)}. Clients write to one node, as behind a proxy."
         return self.parameters.deployment([cluster], self._warnings())
 
@@ -140,11 +139,12 @@ class GaleraSettings(BaseSettings):
         yield Risk(effect="An operator may bootstrap the cluster from a node that is not the most advanced.")
 
     def procedure(self, fix: Fix) -> Procedure:
-        """Return the steps of a fix. They edit the provider options, as a new line would drop the omitted ones."""
+        """Return the steps that apply a fix to running servers."""
         found = procedure(self, {path: value for path, value in fix.items() if path != _PROVIDER_PATH})
         if _PROVIDER_PATH not in fix:
             return found
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
+        # The user must edit the existing line. A new line would also discard the options that Acked has omitted.
         steps = (
             ("On every node, run in SQL:", f"SET GLOBAL {PROVIDER_OPTIONS} = '{off}';"),
             (f"On every node, delete these from {PROVIDER_OPTIONS} in the option files:", *self._no_quorum),
@@ -172,9 +172,9 @@ _STATUS = (  # with `wsrep_sync_wait`, even SHOW can need a quorum
 )
 _STATE = "data/grastate.dat"
 _TRANSFER = "data/sst_in_progress"
-_LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")  # process ids repeat after a boot
+_LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")  # PIDs are reused after a reboot
 _OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
-"""Limits the `sync` in the state transfer script, which would flush the disks of all machines on the same host."""
+"""Makes the state transfer script flush only its own disk. A plain `sync` would flush every node on the host."""
 
 _POLL_S = 0.2
 _RESTART_S = 5
@@ -183,7 +183,8 @@ _RESTART_S = 5
 class GaleraServer(MariaDBPrograms[GaleraSettings]):
     """The Galera server of one node. Like MariaDB's service unit, this class restarts the server after an abort.
 
-    An idle marker process runs next to the server. If a fault kills the marker, the server is not restarted.
+    An idle marker process runs next to the server. A fault that kills the node also kills the marker, and the
+    server is then not restarted.
     """
 
     position: int | None = None
@@ -193,7 +194,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     _client = GaleraClient
     _no_files = "--defaults-file=/dev/null"  # the script of a state transfer would ignore --no-defaults
-    # An init_command ends with a COMMIT, which needs a quorum.
+    # Unlike the base class, set no init_command: the driver follows it with a COMMIT, which needs a quorum.
     _operator: Mapping[str, str] = {"user": "operator"}
     _unit: asyncio.Task[None] | None = None
     _process: Process | None = None
@@ -201,11 +202,11 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
 
     @property
     def endpoint(self) -> str:
-        """The address by which the members list this node."""
+        """This node's address as it appears in `wsrep_incoming_addresses`."""
         return endpoint(self.machine, self._port)
 
     async def introduce(self, machines: Sequence[Machine]) -> None:
-        """Find the provider, and choose all addresses. Raises MissingError."""
+        """Find the Galera library, and build the options that connect the members. Raises MissingError."""
         own = {name: endpoint(self.machine, port) for name, port in self._settings.ports.items()}
         listening = {"gmcast.listen_addr": f"tcp://{own['group']}", "ist.recv_addr": own["ist"]}
         peers = ",".join(endpoint(each, self._settings.ports["group"]) for each in machines)
@@ -234,7 +235,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._unit = asyncio.create_task(self._keep_running())
 
     async def leave(self, position: int) -> None:
-        """Stop the server and delete its saved view. If it is ahead of `position`, force a full state transfer."""
+        """Stop the server and make it forget the cluster. If it is ahead of `position`, force a full resync."""
         await self.close()
         if self._marker.returncode is None:
             if self._process:  # while it waits for a quorum, a server ignores SIGTERM
@@ -258,7 +259,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         return shown
 
     async def close(self) -> None:
-        """Stop watching the server, and drop the operator's connections."""
+        """Stop watching the server, and close the administrative connections."""
         error = await cancel_and_wait(self._unit) if self._unit else None
         await self.admin.close()
         if error:
@@ -272,10 +273,11 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await asyncio.sleep(_POLL_S)
             with contextlib.suppress(NodeError):
                 if self._marker.returncode is None:
-                    await self.account.run("sleep", str(_RESTART_S))  # a pause of the machine stops this, too
+                    await self.account.run(
+                        "sleep", str(_RESTART_S)
+                    )  # on the machine, so that a pause delays it
 
     async def _serve(self) -> int:
-        """Run the server until it ends, and return its exit status."""
         await self.account.write("bash-env", _OWN_SYNC)
         await self.account.run("rm", "-f", *_LEFTOVERS)
         if self.bootstraps and await self.account.has(_STATE):
@@ -288,15 +290,16 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._process, self._has_answered = process, False
         if self._marker.returncode is not None:
             await process.stop(grace_s=0)
-        while process.returncode is None:  # noqa: ASYNC110 - `wait` would hide a crash from the report
+        while process.returncode is None:  # noqa: ASYNC110 - after `wait`, a crash would count as expected
             await asyncio.sleep(_POLL_S)
         return process.returncode
 
     async def _recover(self, command: Sequence[str]) -> list[str]:
-        """Recover the position, and return the option that sets it. An incomplete copy has an all-zero UUID."""
+        """Recover the position, and return the server option that sets it."""
         if (
             await self.machine.run(self.account.command("grep", "-q", "^uuid:.*[1-9a-f]", _STATE))
         ).returncode:
+            # The state file is missing, or has the all-zero UUID that marks an incomplete state transfer.
             self.position = -1
             return []
         done = await self.machine.run(self.account.command(*command, "--wsrep-recover"), timeout_s=COMMAND_S)
@@ -348,7 +351,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        """Return a node's status. A ready node becomes the writer if the old writer has left its quorum."""
+        """Return a node's status. If this node is ready and the writer has left the quorum, make it the writer."""
         server = self._servers[node]
         try:
             shown = await server.ask()
@@ -370,7 +373,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             )
         listed = shown["incoming_addresses"].split(",")
         view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
-        # In a split brain, the writer's view also excludes this node. The clients then stay with the writer.
+        # In a split brain, this node and the writer each exclude the other. The writer then does not change.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)

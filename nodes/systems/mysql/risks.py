@@ -1,8 +1,8 @@
-"""The settings with which MySQL and MariaDB can lose writes, and the steps that fix them on running servers.
+"""The settings with which MySQL and MariaDB can lose writes (risks), and the steps that fix them on live servers.
 
-Semi-sync needs different options on the primary and on the replicas. If its source side is enabled on a replica,
-the replica waits for replicas of its own after each transaction that it logs. Without a timeout, it then stops
-applying transactions permanently.
+Semi-sync has a source side for the primary and a replica side for the replicas. A replica with the source side
+enabled waits for replicas of its own after each transaction that it logs. If that wait has no timeout, the replica
+stops applying transactions permanently.
 """
 
 from collections.abc import Iterator, Mapping
@@ -73,7 +73,7 @@ def _risk(
 
 
 def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
-    """Yield the risks for the copy on the server's own disk."""
+    """Yield the risks that concern how a server writes to its own disk."""
     values = settings.parameters.values
     if settings.has_binlog and values["sync_binlog"] != "1":
         effect = (
@@ -106,7 +106,8 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect = (
             "Semi-sync is off on this side, or its plugin is not loaded. So no replica confirms a commit."
         )
-        # A loose option can be "ON" without effect. Use another spelling, or Acked reuses the server's old value.
+        # An option can be "ON" in the file but off on the server, if it is `loose` and its plugin is missing.
+        # The fix then uses 1. If it repeated "ON", Acked would see no change and assume that it is still off.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
@@ -147,7 +148,7 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect = "A power cut can corrupt the relay log. The replica then stops until the log is repaired."
         torn = "corrupted data in log event|Relay log read failure|Failed to (open|initialize) the relay log"
         yield _risk(settings, name, "replica", effect, safe_value=1, log=torn)
-    if not settings.semi_sync:  # no commit has waited for a relay log
+    if not settings.semi_sync:  # without semi-sync, no commit depends on a relay log
         return
     if settings.flavor is not MYSQL:
         yield Risk(

@@ -32,7 +32,7 @@ SettingsT = TypeVar("SettingsT", bound=BaseSettings)
 
 
 class BaseServer(abc.ABC, Generic[SettingsT]):
-    """The programs, accounts and options of one node, for any type of replication. Its files are in `data`."""
+    """The programs, accounts and options of one node, with or without Galera. Its data directory is `data`."""
 
     user: str
     programs: tuple[str, ...]
@@ -77,13 +77,13 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
 
     @abc.abstractmethod
     async def _initialize(self, *options: str) -> None:
-        """Create the data directory that the options name, and run the file `schema.sql` in it."""
+        """Create the data directory that the options name, and execute the statements in `schema.sql`."""
 
     async def _release(self) -> str:
         return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
 
     async def _check_options(self, files: Configuration, version: str) -> None:
-        """Raise NodeError if the server rejects an option. Omitted options are checked without their values."""
+        """Raise NodeError if the server rejects an option. For options that Acked omits, check only the name."""
         # Without these directories, MariaDB would open the host's own data.
         server, directories = self.programs[0], self._directories("")
         await self._run(server, *directories, *self._parameters(), *self.dry_run)
@@ -96,7 +96,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
                 raise
 
     async def _unpack_empty(self) -> None:
-        """Make the directory `new`, with the accounts and the empty table."""
+        """Create the data directory `new`, which contains the database accounts and an empty table."""
         schema = _SCHEMA.format(password=self._password, table=CREATE_TABLE.format(table=f"acked.{TABLE}"))
         layout = list(filter(_LAYOUT.match, self._parameters()))
 
@@ -123,7 +123,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return await self.account.run(path, "--no-defaults", *options, stdin=stdin)
 
     def _directories(self, data: str) -> tuple[str, str]:
-        # Local machines share /tmp and have equal process ids, so temporary tables would collide there.
+        # Local machines share /tmp and use the same PIDs, so the names of temporary tables would collide there.
         return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
 
     def _parameters(self) -> list[str]:
@@ -162,7 +162,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         return (await self.status()).flushed or 0
 
     async def detach(self) -> None:
-        # MariaDB deletes the relay log if a thread starts while both are stopped. So the order matters.
+        # Start the SQL thread first: MariaDB deletes the relay log if a thread starts while both are stopped.
         await self.execute("START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD")
         await self._apply_relay_log()
 
@@ -171,7 +171,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     async def demote(self, successor: Machine) -> int:
-        """Make the server read-only, which waits for running commits. The server times out before Acked does."""
+        """Make the server read-only and return its position. This waits a limited time for running commits."""
         await self.execute(f"SET SESSION lock_wait_timeout = {WAIT_S // 3:.0f}, GLOBAL read_only = 1")
         return await self._logged()
 
@@ -184,7 +184,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
                 "password": self._password,
                 "connect_retry": CONNECT_RETRY_S,
             }
-            # A demoted primary would wait for replicas of its own.
+            # With semi-sync still enabled, a demoted primary would wait for replicas of its own.
             waits = [f"SET GLOBAL {self._settings.source}_enabled = 0"] * self._settings.semi_sync
             await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, self._change_source(source))
         await self.execute("START REPLICA")  # as the server does by default when it restarts
@@ -198,14 +198,14 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         }
 
     async def is_receiving(self) -> bool:
-        """Return whether a replica is connected to the primary. Raises NodeError if its last attempt failed."""
+        """Return whether this replica is connected to the primary. Raises NodeError if connecting has failed."""
         link = await self.link()
         if error := link.get("Last_IO_Error"):
             raise NodeError(f"{self.machine.name}: {error}")
         return link.get("Replica_IO_Running") == "Yes"
 
     async def execute(self, *statements: str) -> None:
-        """Send an operator's statements, one after the other."""
+        """Execute administrative statements in order."""
         for statement in statements:
             await self.admin.execute(statement, timeout_s=WAIT_S)
 

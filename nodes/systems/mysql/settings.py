@@ -1,4 +1,4 @@
-"""Derives the options of a MySQL or MariaDB server, and its contract, from a scenario's mode and settings."""
+"""Derives a MySQL or MariaDB server's options and guarantees (its contract) from a test scenario."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -37,7 +37,7 @@ NEVER_MS = 2**32 - 1
 """The longest semi-sync timeout that every server accepts: 49 days."""
 
 _FIRST_WRITE_S = 30
-"""A run cannot begin if its first write takes longer."""
+"""The longest time that the first write of a run may take. If it takes longer, the run cannot begin."""
 
 _WAIT_POINTS = {"AFTER_SYNC": Visibility.ON_ACK, "AFTER_COMMIT": Visibility.ON_APPLY}
 _MODELS = {
@@ -137,7 +137,7 @@ class BinlogSettings(BaseSettings):
         return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a primary has `shown`. A semi-sync side without its plugin is listed as off."""
+        """Return the settings that a primary reports in `shown`. Semi-sync is off if its plugin is not loaded."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
         found = [
             replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
@@ -175,11 +175,11 @@ class BinlogSettings(BaseSettings):
             raise self.parameters.refusal(name, why)
 
     def _choose_side(self, word: str, old_word: str) -> str:
-        """Return the prefix of the options for one side of semi-sync, and load its plugin if necessary.
+        """Return the option prefix for the source or replica side of semi-sync, and load its plugin if necessary.
 
-        MySQL has separate plugins for the old and new names, and cannot load both. Most hosts use INSTALL PLUGIN,
-        which is not visible in any file. A server rejects the options of a missing plugin, so an option without
-        `loose` implies that its plugin is installed. Otherwise, the names that the file uses decide.
+        MySQL has one plugin for the old names (master, slave) and one for the new names, and cannot load both.
+        Users often load it with INSTALL PLUGIN, which no file shows. A server rejects the options of a missing
+        plugin unless they are `loose`, so any other semi-sync option shows which plugin the user has installed.
         """
         lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
@@ -200,7 +200,6 @@ class BinlogSettings(BaseSettings):
 
 
 def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
-    """Return whether the binary log is enabled. By default, it is enabled in MySQL and disabled in MariaDB."""
     if not (files := config.configuration):
         return flavor is not GALERA
     said = [line.value != NO_BINLOG for line in files.watched if line.name == "log_bin"]
@@ -217,7 +216,7 @@ def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
         f"{source}_timeout": str(NEVER_MS),
         "sync_binlog": "1",
         "sync_relay_log": "1" if mode is Mode.SEMI_SYNC else "10000",
-        # Replication resumes soon after a fault is healed, and sessions of timed-out clients do not accumulate.
+        # Short timeouts let replication resume soon after a fault, and end the sessions of timed-out clients.
         **flavor.reconnecting,
         "innodb_lock_wait_timeout": "3",
     }

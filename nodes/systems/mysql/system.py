@@ -77,7 +77,7 @@ class BinlogSystem(OperatedSystem[ServerT]):
             self.timeouts += (server_timeout(self._settings.parameters.values, timeout, unit_s=0.001),)
 
     async def form(self) -> None:
-        """Also wait until the replicas connect. While the log is empty, a disconnected one looks up to date."""
+        """Form the cluster, and wait until every replica has connected to the primary."""
         await super().form()
         for server in list(self._servers.values())[1:]:
             await until("a replica to connect", server.is_receiving)
@@ -120,7 +120,7 @@ _MYSQL_APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
 class MySQLServer(BinlogServer):
     """The MySQL server of one node."""
 
-    user = "daemon"  # every Linux has it, and conda-forge's package creates no user
+    user = "daemon"  # conda-forge's package creates no user, and this one exists on every Linux system
     programs = ("mysqld",)
     dry_run = ("--validate-config", "--log-error-verbosity=1")
 
@@ -132,7 +132,8 @@ class MySQLServer(BinlogServer):
     async def _initialize(self, *options: str) -> None:
         schema = f"--init-file={self.account.home}/schema.sql"
         await self._run("mysqld", "--initialize-insecure", *options, *_QUICK, schema)
-        # Each copy generates its own UUID. The redo log has nothing to recover, and would double the archive.
+        # Without auto.cnf, each copy of this directory generates its own server UUID. The redo log is not needed,
+        # and would double the size of the cached directory.
         await self.account.run("sh", "-c", "rm new/auto.cnf new/#innodb_redo/*")
 
     async def _logged(self) -> int:
@@ -163,7 +164,6 @@ class MySQLSystem(BinlogSystem[MySQLServer]):
 
 
 def _count(gtids: str) -> int:
-    """Return the size of a set of GTIDs, such as `UUID:1-5:7,UUID:1`."""
     return sum(int(last or first) - int(first) + 1 for first, last in re.findall(r":(\d+)(?:-(\d+))?", gtids))
 
 
@@ -204,7 +204,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         await self.account.run("mv", "partial", name)
 
     async def restore(self, name: str) -> None:
-        """Load a dump into a new directory, through a server that clients cannot reach."""
+        """Load a dump into a new data directory, using a temporary server that clients cannot reach."""
         await self._unpack_empty()
         server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
         client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")
@@ -249,7 +249,7 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
     _server = MariaDBServer
 
     async def use_file_positions(self, node: str) -> str:
-        """Make a replica follow by file and offset until the next failover, so a restart keeps its relay log."""
+        """Turn off GTIDs on a replica until the next failover, so that it keeps its relay log when it restarts."""
         server = self._servers[node]
         if not await server.link():
             raise OperationFailed("the node is not a replica")

@@ -3,9 +3,9 @@
 Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
 connection, or if the server rolled it back. After any other error the outcome is unknown.
 
-The client calls libpq directly. Canceling a call of a psycopg cursor would cancel the statement on the server,
-which ends a commit's wait for its standby. A client timeout would then act as a fault. Cursors also need several
-times as much CPU time.
+The client calls libpq directly instead of using psycopg's cursors. On a client timeout, a cursor cancels the
+statement on the server. That would end a commit's wait for its standby, and so change the behavior under test.
+Cursors also need several times as much CPU time.
 """
 
 import asyncio
@@ -30,9 +30,9 @@ class PostgresConnection:
         self._types = Transformer(opened)
 
     async def execute(self, statement: str, arguments: Sequence[Any], cancel_after_s: float | None) -> Rows:
-        """Return the rows of a statement, whose `%s` stand for the arguments. Raises psycopg.Error.
+        """Run a statement with `%s` placeholders, and return its rows. Raises psycopg.Error.
 
-        The statement is canceled on the server only after `cancel_after_s`. The call still waits for the answer.
+        After `cancel_after_s`, ask the server to cancel the statement, and continue to wait for its answer.
         """
         self._send(statement, arguments)
         while self._libpq.flush():  # the statement is larger than the socket's buffer
@@ -64,16 +64,15 @@ class PostgresConnection:
             self._libpq.send_query(encoded)  # only this form takes several statements
 
     async def _collect(self, results: list[PGresult]) -> None:
-        """Add results until the server is ready again. A commit is certain only then."""
+        """Append results until the server is ready for the next statement. Only then is a commit certain."""
         while True:
             while self._libpq.is_busy():
                 await _wait_for_input(self._libpq.socket)
                 try:
                     self._libpq.consume_input()
                 except psycopg.Error:
-                    self._raise_first_error(
-                        results
-                    )  # the server may have sent a reason before it disconnected
+                    # The server may have sent a reason before it disconnected.
+                    self._raise_first_error(results)
                     raise
             if (result := self._libpq.get_result()) is None:
                 return
@@ -95,7 +94,8 @@ class PostgresConnection:
 
 
 async def _wait_for_input(socket: int) -> None:
-    """Watch the socket only while waiting: libpq may close it in any call, and uvloop drops it after an error."""
+    # The reader is registered anew for each wait, because any libpq call may close the socket, and because uvloop
+    # stops watching a socket after an error.
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(socket, readable.set)
     try:
@@ -136,9 +136,9 @@ _ROLLED_BACK = (
 class PostgresClient:
     """A client of the server at `conninfo`, a libpq connection string. `node` is recorded in each reply.
 
-    A commit that succeeds with a warning is marked as degraded, unless `ignore_warnings` is set. With
-    `cancel_after_s`, the client cancels a slow statement and waits for the answer, as JDBC's query timeout does.
-    `table` is inserted into statements unescaped, so it must be trusted.
+    PostgreSQL warns if a commit stopped waiting for its standby. Such a reply is marked as degraded, unless
+    `ignore_warnings` is set. With `cancel_after_s`, the client cancels a slow statement and waits for the answer,
+    as JDBC's query timeout does. `table` is inserted into statements unescaped, so it must be trusted.
     """
 
     def __init__(
@@ -177,7 +177,7 @@ class PostgresClient:
         return Reply(value=[lists.get(key, []) for key in keys], node=self._node)
 
     async def begin(self, level: str) -> None:
-        """Begin a transaction; a standby refuses that."""
+        """Begin a transaction. This fails on a standby."""
         await self.execute(f"BEGIN ISOLATION LEVEL {level} READ WRITE")
 
     async def increment(self, key: str, by: int) -> None:

@@ -1,4 +1,4 @@
-"""Parses `postgresql.conf`, and defines which parameters Acked copies and which ones can lose writes."""
+"""Parses `postgresql.conf`, and defines which parameters Acked copies and which ones can lose writes (risks)."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -125,7 +125,7 @@ DIALECT = Dialect(
         "min_wal_size": "4MB",
         "max_wal_size": "32MB",
         "wal_keep_size": "64MB",
-        # Commits that wait for a standby must not lock the operator out.
+        # Commits that wait for a standby must not use up the connections that Acked needs for administration.
         "superuser_reserved_connections": "15",
         "unix_socket_directories": "",
     },

@@ -1,6 +1,6 @@
-"""Generates the steps with which an operator applies a fix to running PostgreSQL servers, with or without Patroni.
+"""Generates the steps that an operator follows to apply a fix to live PostgreSQL servers, with or without Patroni.
 
-Every change is also applied to the standbys, because any of them may become the primary.
+A fix is a set of safer settings. It also applies to the standbys, because any of them may become the primary.
 """
 
 from collections.abc import Collection, Iterator
@@ -50,7 +50,7 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
 
 
 def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
-    """Implement `procedure` as a change in the DCS. `chooses` is true if synchronous mode is already on."""
+    """Return steps that change Patroni's dynamic configuration. `chooses` means that synchronous mode is on."""
     values = parameters_of(fix)
     own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own

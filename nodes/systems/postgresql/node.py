@@ -39,7 +39,7 @@ _CANCEL = (
 
 
 class PostgresNode:
-    """The account, the programs and the connections of one node. Call `find_programs` first."""
+    """The Unix user, the programs and the connections of one node. Call `find_programs` first."""
 
     def __init__(self, machine: Machine, settings: PostgresSettings, password: str) -> None:
         self.machine = machine
@@ -61,7 +61,7 @@ class PostgresNode:
         server = await self._settings.build.program(self.machine, packaged)
         await self.account.make_home()
         version = (await self.account.run(server, "--version")).partition(") ")[2]
-        # Before 13 a standby must restart to follow another primary.
+        # Before version 13, a standby must restart to follow another primary, which Acked does not support.
         oldest = 12 if len(self._settings.contract.nodes) == 1 else 13
         if (major := re.match(r"\d+", version)) and int(major[0]) < oldest:
             raise MissingError(f"Acked needs PostgreSQL 13 or newer, or 12 on one node, not {version}")
@@ -80,13 +80,12 @@ class PostgresNode:
         return {row["name"]: row["setting"] for row in await self.admin.execute("SHOW ALL")}
 
     def schema(self) -> tuple[str, ...]:
-        """Return the statements that create the clients' role and table."""
         return (
             "SET password_encryption = 'scram-sha-256'",
             f"CREATE ROLE acked LOGIN PASSWORD '{self._password}'",
             # Otherwise the sessions of timed-out clients queue behind a waiting commit and use up all connections.
             "ALTER ROLE acked SET lock_timeout = '3s'",
-            "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # the default outlasts a client's timeout
+            "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # clients would time out before the default of 1 s
             CREATE_TABLE.format(table=TABLE),
             f"GRANT ALL ON {TABLE} TO acked",
         )
@@ -136,13 +135,13 @@ class PostgresNode:
 
 
 def address_of(machine: Machine, port: int) -> str:
-    """Return the connection string of a server, without an account."""
+    """Return the connection string of a server, without a user name or password."""
     options = "sslmode=disable gssencmode=disable connect_timeout=3"
     return f"hostaddr={machine.address} port={port} dbname=postgres {options}"
 
 
 async def initdb(account: ServiceAccount, programs: str, directory: str) -> None:
-    """Create a cluster that nobody can log in to, without flushing it."""
+    """Create a cluster that rejects all logins. Its files are not flushed."""
     options = (f"--{option}" for option in (*INITDB_OPTIONS, "no-sync", "auth=reject"))
     await account.run(f"{programs}/initdb", *options, directory)
 
@@ -158,13 +157,13 @@ async def prepare_cluster(
 
 
 def record_end(inserted: int) -> int:
-    """Return where the last WAL record ends. On a new page, the insert position skips the page's header."""
+    """Return the end of the last WAL record. The insert position can be later, by the size of a page header."""
     if inserted % _SEGMENT == _SEGMENT_HEADER:
         return inserted - _SEGMENT_HEADER
     return inserted - _PAGE_HEADER if inserted % _PAGE == _PAGE_HEADER else inserted
 
 
 async def packaged_program(machine: Machine, name: str) -> str:
-    """Return the path of a program in Debian's newest PostgreSQL (not on the PATH), or `name` if it is missing."""
+    """Return the path of a program in the newest PostgreSQL package from Debian, or `name` if there is none."""
     found = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
     return max(found.stdout.decode(errors="replace").split(), default=name)

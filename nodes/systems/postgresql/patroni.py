@@ -1,7 +1,7 @@
 """The system `patroni`: PostgreSQL with failover by Patroni, and an etcd member on each machine.
 
 Acked only starts the processes and observes them. Clients connect to the primary with the newest timeline, so they
-stay with an isolated primary until it steps down or another node is promoted.
+keep using an isolated primary until it steps down or another node is promoted.
 """
 
 import asyncio
@@ -122,20 +122,22 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._password = secrets.token_hex(16)
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
-        self._joining: set[str] = set()  # the nodes that have not answered since Patroni began to copy data
+        self._joining: set[str] = (
+            set()
+        )  # the nodes that Patroni is cloning or rewinding, until they answer again
         self._watchers: list[asyncio.Task[None]] = []
 
     def contract(self) -> Contract:
-        """Return the contract of the mode.
+        """Return the guarantees of the replication mode, adjusted for Patroni.
 
-        Patroni may reduce the number of synchronous standbys after recording that in etcd. Strict mode guarantees
-        only one. Without a watchdog, a former primary is fenced only if its Patroni is working (see "Watchdog
-        support" in Patroni's manual). A switchover shuts down the primary, which first sends all of its WAL to the
-        connected standbys.
+        Patroni may reduce the number of synchronous standbys without telling clients. Strict mode keeps at least
+        one. Without a watchdog, a former primary is fenced only if its Patroni process is working. A switchover
+        loses no writes, because the primary sends all of its WAL to the standbys when it shuts down.
         """
         contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
         degrades_silently = self._chooses and contract.copies.count > least
-        # The standbys that a commit has waited for are never beyond `maximum_lag_on_failover`.
+        # Patroni does not promote a standby that lags by more than `maximum_lag_on_failover`. Only a standby that
+        # commits do not wait for can lag that far.
         refuses_lagging = contract.copies.count == 1 or degrades_silently
         # Patroni points a standby at the primary only after it has reached etcd and found a leader there.
         reconnect_s = (contract.failover.reconnect_s or 0) + sum(timeout.seconds for timeout in self.timeouts)
@@ -175,7 +177,6 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await together(node.find_programs() for node in self._servers.values())
 
     async def start(self, machine: Machine) -> None:
-        """Start etcd and Patroni, which starts PostgreSQL."""
         node = self._servers[machine.name]
         self._joining.discard(machine.name)
         etcd_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("etcd")
@@ -189,7 +190,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await node.account.start("patroni", "patroni", "patroni.yml")
 
     async def form(self) -> None:
-        """Wait until all standbys stream and the mode is in force, then create the clients' table."""
+        """Wait until all standbys stream and the replication mode is active, then create the clients' table."""
         self._watchers = [asyncio.create_task(self._watch(name)) for name in self._servers]
         while True:
             with contextlib.suppress(NodeError):
@@ -203,7 +204,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         )
 
     async def status(self, node: str) -> NodeStatus:
-        """Query PostgreSQL, not Patroni. Any server that accepts writes is a primary, even without the lock."""
+        """Ask PostgreSQL for its status. A writable server is a primary, even without Patroni's leader lock."""
         try:
             status = await self._servers[node].status()
         except NodeError:
@@ -242,7 +243,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         raise OperationFailed(refusal)
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Compare the WAL of two nodes; None if they are on different timelines."""
+        """Compare the WAL positions of two nodes. Return None if they are on different timelines."""
         statuses = [await self.status(node) for node in (one, other)]
         timelines = {
             status.epoch or await self._servers[node].admin.value(_REPLAYED_TIMELINE)
@@ -252,7 +253,6 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return first - second if len(timelines) == 1 else None
 
     async def cancel_waits(self, node: str) -> str:
-        """Cancel the commits that wait for a standby."""
         return await self._servers[node].cancel_waits()
 
     async def disconnect(self) -> None:
@@ -260,7 +260,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await super().disconnect()
 
     async def _run_patronictl(self, command: str, candidate: str) -> str:
-        """Return the output of `patronictl`, which also exits with 0 if Patroni refuses."""
+        """Return the output of `patronictl`. Its exit status is 0 even if Patroni refuses the request."""
         arguments = ("--config-file=patroni.yml", command, "--force", f"--candidate={candidate}")
         return await self._servers[candidate].account.run("patronictl", *arguments)
 
@@ -278,7 +278,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             yield f"The members keep their names, so Acked wrote {NAMES} = '{names.for_fixed_names()}'."
 
     async def _require_quorum_mode(self, machine: Machine) -> None:
-        """Raise UsageError before Patroni 4, with which a cluster in `quorum` mode would never start."""
+        """Raise UsageError if Patroni is older than version 4, because `quorum` mode would never become active."""
         output = await output_of(machine, "patroni", "--version")
         version = output.decode(errors="replace").strip().rpartition(" ")[2]
         if version.startswith(("1.", "2.", "3.")):
@@ -330,7 +330,6 @@ class PatroniSystem(SqlSystem[PostgresNode]):
 
 
 async def _is_copying_data(machine: Machine) -> bool:
-    """Return whether Patroni is cloning or rewinding a node."""
     with contextlib.suppress(NodeError):
         return isinstance(machine, NamedProcesses) and any(
             await together(map(machine.find_processes, _COPIERS))

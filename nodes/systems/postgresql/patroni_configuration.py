@@ -1,4 +1,4 @@
-"""Parses Patroni's configuration files, and defines which of their settings can lose writes.
+"""Parses Patroni's configuration files, and defines which of their settings can lose writes (risks).
 
 In this module, Patroni's own settings are called `patroni.NAME`. PostgreSQL's parameters keep their names.
 """
@@ -46,7 +46,7 @@ _TAKEN = (
 def read(files: Sequence[Path]) -> Configuration:
     """Read `patroni.yml`, the output of `patronictl show-config`, and `.conf` files, with Patroni's precedence.
 
-    The live configuration replaces `bootstrap.dcs`. A node's local parameters override both.
+    The output of `show-config` replaces `bootstrap.dcs`. A node's local parameters override both.
     """
     beside = DIALECT.find_persisted(files)
     files = [*files, *beside]
@@ -159,7 +159,8 @@ def own_settings(
 ) -> dict[str, tuple[Any, str]]:
     """Return the value and origin of each of Patroni's own settings. Raises SettingError.
 
-    Without a file, the mode determines `synchronous_mode`. It stays off if the `parameters` name the standbys.
+    Unless the user gave a file, `synchronous_mode` follows from the scenario's replication mode. It stays off if
+    the `parameters` set `synchronous_standby_names`.
     """
     own: dict[str, tuple[Any, str]] = {
         name: (value, "Patroni's default") for name, value in _DEFAULTS.items()
@@ -204,7 +205,7 @@ def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
 
 
 def _is_passed_on(line: ConfigLine) -> bool:
-    """Return whether Patroni passes a line to PostgreSQL. It replaces values that would prevent replication."""
+    """Return whether Patroni passes a line to PostgreSQL. Patroni overrides values that prevent replication."""
     too_low = {"wal_level": ("minimal",), SENDERS: ("0", "1", "2")}.get(line.name, ())
     return not line.name.startswith(_OWN) and str(line.value).lower() not in too_low
 
@@ -212,7 +213,7 @@ def _is_passed_on(line: ConfigLine) -> bool:
 def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> Iterator[Risk]:
     """Yield the risks of Patroni's `own` settings, and of the `values` of PostgreSQL's parameters.
 
-    A node that is `alone` has no standby to promote, and the strict mode would block all its commits.
+    `alone` means that the cluster has one node. The risks and fixes that involve a standby then do not apply.
     """
     yield from configuration.commit_risks(values, _FAILOVERS)
     strict = {f"{_OWN}synchronous_mode_strict": True}

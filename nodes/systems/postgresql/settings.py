@@ -1,4 +1,4 @@
-"""Derives PostgreSQL's parameters and contract from a scenario's mode and settings.
+"""Derives PostgreSQL's parameters and guarantees (its contract) from a scenario's replication mode and settings.
 
 This module also parses `synchronous_standby_names`, and assigns the names in it to the test nodes.
 """
@@ -30,13 +30,13 @@ _MODELS = {
 """The consistency model of each isolation level. See "Transaction Isolation" in PostgreSQL's manual."""
 
 _TCP_S = 120.0
-"""Without `wal_receiver_timeout`, a standby detects a broken connection at TCP's next retransmission."""
+"""How long a standby may need to detect a broken connection by TCP alone, without `wal_receiver_timeout`."""
 
 _IDLE_FLUSH_S = 15.0
-"""How often an idle primary flushes WAL that no commit has flushed. Standbys receive only flushed WAL."""
+"""How long an idle primary may leave WAL unflushed. This delays standbys, which receive only flushed WAL."""
 
 _LONGEST_DELAY_S = 2
-"""The limit for `recovery_min_apply_delay` from a file. A run cannot end until it has read every standby."""
+"""Acked lowers `recovery_min_apply_delay` to this, because a run ends only after all standbys have caught up."""
 
 
 class PostgresOptions(ReleaseOptions, frozen=True):
@@ -62,7 +62,7 @@ class PostgresSettings(SqlSettings):
     """The validated settings of a scenario. Raises SettingError if the parameters contradict the mode.
 
     `ports` are the default ports of other programs on the node. If a cluster manager such as Patroni chooses the
-    synchronous standbys, `managed` is their number. Such a manager does not wait for a failed primary to return.
+    synchronous standbys, `managed` is their number.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class PostgresSettings(SqlSettings):
         )
 
     def _fit_files(self, k: int, standbys: int) -> Iterator[str]:
-        """Reject files that cannot run on this cluster, override values that standbys need, and yield warnings."""
+        """Adapt the user's files to the test cluster, and yield warnings. Raises SettingError if that fails."""
         parameters, values = self.parameters, self.parameters.values
         parameters.require_replicas(NAMES, k, standbys)
         if not standbys:
@@ -133,7 +133,7 @@ class PostgresSettings(SqlSettings):
         if (senders := int(written)) < standbys:
             why = f"lets {senders} of {standbys} standbys connect. Raise it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
-        if senders < 3 * standbys:  # a clone needs two senders, and the node's old sender may still exist
+        if senders < 3 * standbys:  # cloning a standby needs two senders, and its old sender may still exist
             parameters.force(SENDERS, str(3 * standbys), "to clone standbys")
         for name in self.standbys.archivers:
             yield (
@@ -160,8 +160,8 @@ _ARCHIVER = re.compile(
 class StandbyNames:
     """The parsed value of `synchronous_standby_names`. A commit waits for `count` of the listed standbys.
 
-    A listed name that equals a node's name stays with that node. The remaining names are reassigned to the other
-    standbys after each failover. A former primary gets a name last, because it may no longer exist.
+    If the list contains a node's own name, that node keeps it. The other listed names are given to the remaining
+    standbys, and reassigned after each failover. A former primary comes last, because it may have been destroyed.
     """
 
     def __init__(self, setting: str, nodes: Sequence[str]) -> None:
@@ -173,7 +173,7 @@ class StandbyNames:
         self._listed = list(dict.fromkeys((quoted or bare).lower() for quoted, bare in found))
         self._foreign = [name for name in self._listed if name != "*" and name not in nodes]
         self.archivers = list(filter(_ARCHIVER.search, self._listed))
-        """The names under which well-known programs receive WAL without being a server."""
+        """The listed names that look like WAL archivers or similar tools, rather than standbys."""
         self._primary = nodes[0]
         self.current = {node: node for node in nodes}
         """The name of each node since the last `assign`."""
@@ -188,7 +188,7 @@ class StandbyNames:
         return self.current
 
     def may_confirm(self, name: str) -> bool:
-        """Return whether the list admits a standby of this name."""
+        """Return whether a standby with this name may confirm commits."""
         return "*" in self._listed or name in self._listed
 
     def unused(self) -> list[str]:
@@ -196,7 +196,7 @@ class StandbyNames:
         return [name for name in self._foreign if name not in self.current.values()]
 
     def for_fixed_names(self) -> str:
-        """Return the setting for standbys with fixed names. Unknown names are replaced by those of all nodes."""
+        """Return the setting for nodes that cannot be renamed. The names of all nodes replace any other names."""
         if not self._foreign:
             return self._setting
         names = dict.fromkeys((*(name for name in self._listed if name not in self._foreign), *self._nodes))

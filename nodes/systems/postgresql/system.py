@@ -71,7 +71,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
             "primary_conninfo": "" if primary is self.machine else self._primary_conninfo(primary),
         }
         await self.account.write("data/postgresql.conf", "".join(starmap(line, parameters.items())))
-        # After a power cut another process may have the id that is in postmaster.pid.
+        # After a power cut, the PID in postmaster.pid may belong to another process.
         await self.account.run("rm", "-f", "data/postmaster.pid", "data/postgresql.auto.conf")
         if primary is not self.machine and not await self.account.has("data/standby.signal"):
             await self.account.run("dd", "if=/dev/null", "of=data/standby.signal", "conv=fsync")
@@ -84,7 +84,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.machine.terminate("postgres", by=signal.SIGINT)
 
     async def demote(self, successor: Machine) -> int:
-        """Shut down. The server first sends all WAL to its standbys, and its last record is a checkpoint."""
+        """Shut down cleanly, which sends all WAL to the standbys. Return the end of the shutdown checkpoint."""
         try:
             await self.stop()
             await self._process.wait()
@@ -97,7 +97,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         return (int(found[1], 16) << 32) + int(found[2], 16) + _CHECKPOINT_BYTES
 
     async def kill(self) -> None:
-        # Backends outlive their postmaster, and may go on acknowledging.
+        # Kill the backends too, because they outlive the postmaster and could still acknowledge commits.
         await self.account.kill("/postgres -D data", "postgres: ")
 
     async def back_up(self, source: Machine, name: str) -> None:
@@ -113,7 +113,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def clone(self, primary: Machine) -> None:
         await super().clone(primary)
-        # A commit that was waiting during the backup is invisible on the clone until another transaction ends.
+        # A commit that waited for a standby during the backup is invisible on the clone until another transaction
+        # ends on the primary. Run an empty transaction for that purpose.
         source = AdminPool(
             primary.name, lambda: PostgresClient(self._conninfo("postgres", primary)), psycopg.Error
         )
@@ -141,12 +142,12 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.set_parameter("primary_conninfo", self._primary_conninfo(primary))
 
     async def _tool(self, name: str) -> str:
-        """Return the path of a program. If the build lacks it, take the machine's own."""
+        """Return the path of a program in the selected build, or else in the machine's PostgreSQL package."""
         path = f"{self.programs}/{name}"
         return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
-        """Create the cluster. Only a run's first cluster may be a cached copy: others need a new system ID."""
+        """Create the cluster. A run uses the cached copy only once, because each cluster needs a new system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
@@ -157,8 +158,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.restore("new")  # this flushes, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
-        # No timeout covers the WAL receiver's handshake, so only a keepalive detects that the primary has rebooted
-        # during it. The count is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
+        # The WAL receiver's handshake has no timeout. If the primary reboots during it, only a keepalive detects
+        # that. The count is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
         keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
         name = self._settings.standbys.assign(primary.name)[self.machine.name]
         return f"{self._address_of(primary)} {keepalives} application_name='{name}'"
@@ -202,11 +203,10 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         await self._servers[node].stop()
 
     def deployment(self) -> Deployment:
-        """Describe the cluster, with the name that each standby takes."""
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return a server's settings. Raises UsageError if a file has an unknown name, even an omitted one."""
+        """Return a server's settings. Raises UsageError if the user's files set a parameter unknown to it."""
         server = self._servers[node]
         shown = await server.show()
         for name in (name for name in self._left_out if name not in shown):
@@ -224,7 +224,6 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return postgresql_procedure(self._settings, fix)
 
     async def cancel_waits(self, node: str) -> str:
-        """Cancel the commits that wait for a standby."""
         return await self._servers[node].cancel_waits()
 
     async def empty_standby_names(self, node: str) -> str:

@@ -1,6 +1,6 @@
 """A Redis client that sends each command once, because a retry would hide an unknown outcome.
 
-The protocol is parsed by hiredis. Acked needs nothing else from redis-py, which uses several times as much CPU.
+It uses only the hiredis parser, because the full redis-py client needs several times as much CPU time.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ class RedisClient:
         self._connection: RedisConnection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        """Push an element. The primary then has it, so no result of WAIT is a definite failure."""
+        """Push an element. If too few replicas confirm it, the outcome is unknown, because the primary has it."""
         await self._execute("RPUSH", key, element)
         if wait := self._wait:
             assert self._connection is not None, "WAIT counts the writes of its own connection only"
@@ -109,7 +109,7 @@ class RedisConnection:
         try:
             if self._writer.is_closing():
                 raise ConnectionError("the connection is closed")
-            self._writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]  # its stub allows one word
+            self._writer.write(hiredis.pack_command(command))  # type: ignore[arg-type]  # the type stub is wrong
             answer = await self._read()
         except BaseException:
             self.close()  # a late answer must not be mistaken for the answer to the next command
@@ -119,7 +119,6 @@ class RedisConnection:
         return answer
 
     def close(self) -> None:
-        """Close the connection immediately."""
         self.closed = True
         self._writer.transport.abort()
 

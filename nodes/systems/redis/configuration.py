@@ -1,7 +1,7 @@
 """Parses `redis.conf`, and defines which directives can lose writes and how to fix them on running servers.
 
-A server that starts with `appendonly yes` ignores its snapshot. A fix must therefore make the running server write
-the append-only file before it restarts. See "Redis persistence" in the Redis manual.
+A server that starts with `appendonly yes` ignores its snapshot, and would lose its data. A fix that turns this
+directive on must therefore make the running server write the append-only file before it restarts.
 """
 
 import re
@@ -157,23 +157,22 @@ _OF_SENTINEL = (
 
 
 def is_parameter(name: str) -> bool:
-    """Return False for a directive that is valid in a file although CONFIG GET does not know it."""
+    """Return whether CONFIG GET should know a directive. Some directives are valid only in a file."""
     return not re.fullmatch(
         r".*\..*|(tls|rdma|search|ts|bf|cf)-.*|user|loadmodule|rename-command|replicaof", name
     )
 
 
 def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator[Risk]:
-    """Yield the risks of a server's `values`. `waits` is true if the client uses WAIT and checks its result."""
+    """Yield the ways in which these `values` can lose writes. `waits` means that clients check WAIT's result."""
     flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
     persistence = f"{_MANUAL}persistence/"
     if not is_on(values["appendonly"]):
         yield Risk(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, and its replicas copy that state.",
-            fault_scenarios=RESTARTS
-            if values["save"]
-            else (*RESTARTS, "rolling-restart"),  # a shutdown saves
+            # A clean shutdown writes a snapshot only if `save` is set.
+            fault_scenarios=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),
             skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
             routine=True,

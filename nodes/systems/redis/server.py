@@ -37,7 +37,7 @@ class RedisServer:
         self.password = parameters.written.get("requirepass", "")
 
     async def has_data(self) -> bool:
-        """Return whether the disk is intact. This is true even for a server without persistence."""
+        """Return whether the disk is intact, even if the server has persistence turned off."""
         return await self.machine.exists(self._file)
 
     async def start(self, primary: Machine) -> Process:
@@ -60,7 +60,7 @@ class RedisServer:
         await self._configure(primary)
 
     async def position(self) -> int:
-        """Return the number of elements in all lists. The replication offset does not survive a restart."""
+        """Return the total number of list elements. Unlike the replication offset, this survives a restart."""
         return int(await self.ask("EVAL", _COUNT_ELEMENTS, 0))
 
     async def promote(self) -> None:
@@ -70,7 +70,7 @@ class RedisServer:
     detach = promote
 
     async def demote(self, successor: Machine) -> int:
-        """Run FAILOVER, which pauses writes until the successor has them all, and then swaps the roles."""
+        """Run FAILOVER, which pauses writes until the successor has caught up, and then swaps the roles."""
 
         async def ended() -> bool:
             return (await self.info("replication"))["master_failover_state"] == "no-failover"
@@ -78,7 +78,7 @@ class RedisServer:
         await self.ask("FAILOVER", "TO", successor.address, self.port, "TIMEOUT", _HAND_OVER_MS)
         try:
             await until("the end of FAILOVER", ended, timeout_s=2 * _HAND_OVER_MS / 1000)
-        finally:  # the timeout of FAILOVER covers only its first step
+        finally:  # FAILOVER can outlast its TIMEOUT, which covers only the wait for the successor to catch up
             with contextlib.suppress(NodeError):
                 await self.ask("FAILOVER", "ABORT")
         if (await self.info("replication"))["role"] == "master":
@@ -89,7 +89,6 @@ class RedisServer:
         await self.ask("REPLICAOF", primary.address, self.port)
 
     async def info(self, section: str) -> dict[str, str]:
-        """Return the fields of a section of INFO."""
         lines = (await self.ask("INFO", section)).splitlines()
         return dict(line.split(":", 1) for line in lines if ":" in line)
 
@@ -112,7 +111,7 @@ class RedisServer:
 
 
 def quoted(text: str) -> str:
-    """Return a text as one word of a configuration file."""
+    """Quote a text so that it is a single argument in a configuration file."""
     return json.dumps(text, ensure_ascii=False)
 
 
@@ -120,7 +119,7 @@ _SERVICE = "acked"
 
 
 class OperatedGroup(ReplicaGroup):
-    """A group whose primary the harness chooses."""
+    """A primary and its replicas, for which Acked performs the failover."""
 
     async def view(self, node: str) -> tuple[str, int]:
         """Return the primary and its epoch, which are the same for all nodes."""
@@ -128,7 +127,7 @@ class OperatedGroup(ReplicaGroup):
 
 
 class SentinelGroup:
-    """Runs a Sentinel next to each server. Both store their roles in their configuration files."""
+    """Runs a Sentinel next to each server. Each process records the current roles in its configuration file."""
 
     def __init__(self, servers: Mapping[str, RedisServer], *, port: int, silence_s: float) -> None:
         self._servers = servers
@@ -170,9 +169,9 @@ class SentinelGroup:
         await until("the Sentinels to find each other", complete, timeout_s=None)
 
     async def view(self, node: str) -> tuple[str, int]:
-        """Return the primary and its epoch according to the Sentinel on `node`, or else the newest known ones."""
+        """Return the primary and epoch that the Sentinel on `node` reports. If it is down, use the newest seen."""
         try:
-            # The epoch changes before the address in the state does, so the address is asked for separately.
+            # SENTINEL MASTER shows a new epoch before it shows the new address, so ask for the address separately.
             epoch = int((await self._state(node))["config-epoch"])
             address, _ = await self._ask(node, "GET-MASTER-ADDR-BY-NAME")
         except NodeError:
@@ -206,7 +205,7 @@ class SentinelGroup:
     switch_over = promote
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Compare the offsets of two servers; None unless they belong to the same replication stream."""
+        """Compare the offsets of two servers. Return None if they have different replication IDs."""
         first, second = [await self._servers[node].info("replication") for node in (one, other)]
         if first["master_replid"] != second["master_replid"]:
             return None

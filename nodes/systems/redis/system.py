@@ -80,7 +80,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self.ports = options.chosen_ports(
             server=6379, **({"sentinel": 26379} if self._failover == "sentinel" else {})
         )
-        # A replica checks its link once a second, and a full copy begins after the primary's delay.
+        # A replica checks its connection once a second. A full sync then waits for `repl-diskless-sync-delay`.
         self._reconnect_s = 1 + timeout_s(values, "repl-timeout")
         self._reconnect_s += timeout_s(values, "repl-diskless-sync-delay")
         self._silence_s = options.failover_after_s
@@ -103,11 +103,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         self._primary_epochs: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
 
     def contract(self) -> Contract:
-        """Return the contract of the mode.
-
-        Sentinel does not fence a primary, which may then serve stale reads. SENTINEL FAILOVER is documented to act
-        as if the primary were unreachable. The server's own FAILOVER pauses writes until the replica has them all.
-        """
+        # Sentinel does not fence a replaced primary, which may then serve stale reads. SENTINEL FAILOVER can lose
+        # writes, because it acts as if the primary were unreachable. The server's own FAILOVER loses none.
         contract = contract_for(
             self._mode,
             self.config.nodes,
@@ -137,7 +134,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         await self._group.start(machine.name)
 
     async def form(self) -> None:
-        """Wait until all replicas have their first copy."""
+        """Wait until all replicas have finished their initial sync."""
 
         async def online() -> bool:
             return len((await self.status(self.config.nodes[0])).replicas) == len(self._servers) - 1
@@ -146,7 +143,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         await until("the replicas", online, timeout_s=None)
 
     async def status(self, node: str) -> NodeStatus:
-        """Return the server's role and replication offset. Only nodes of the current stream have an offset."""
+        """Return a server's status. Only the current primary and connected replicas report an offset."""
         info = await self._servers[node].info("replication")
         primary, epoch = await self._group.view(node)
         counts = self._group.caught_up(node) if isinstance(self._group, OperatedGroup) else None
@@ -177,7 +174,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return info.get("valkey_version") or info["redis_version"]
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return a server's settings. Raises UsageError if a file has an unknown name, even an omitted one."""
+        """Return a server's settings. Raises UsageError if the user's files have a directive unknown to it."""
         server, files = self._servers[node], self.config.configuration
         for name, origin in files.left_out.items() if files else ():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
@@ -214,7 +211,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         await self._group.promote(node)
 
     async def switch_over(self, node: str) -> None:
-        """Hand over with SENTINEL FAILOVER, or without Sentinel with the server's FAILOVER."""
+        """Switch over with SENTINEL FAILOVER if Sentinel is in use, and otherwise with the server's FAILOVER."""
         await self._group.switch_over(node)
 
     async def compare(self, one: str, other: str) -> int | None:
@@ -227,7 +224,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         )
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Stay with a server until a command fails there. Then ask the next Sentinel, or the group."""
+        """Keep a client on its server until a command fails. Then look up the current primary."""
         return current or (await self._group.view(self.config.nodes[turn % len(self._servers)]))[0]
 
     async def disconnect(self) -> None:

@@ -12,13 +12,13 @@ COMMAND_S = 120.0
 
 _CANNOT_RUN = 126  # see env(1)
 _ARCHIVE = "archive.tar.gz"
-_PART_BYTES = 3 << 20  # over SSH, a command's input and output may have 4 MB
+_PART_BYTES = 3 << 20  # over SSH, a command's input and output are limited to 4 MB
 
 
 class ServiceAccount:
     """A user on one machine. Commands run in `home`, the user's directory on the machine's disk.
 
-    A `rootless` machine has only one user. On such a machine, a user namespace gives that user the required name.
+    Without root (`rootless`), Acked cannot switch users. It then maps its own user to `user` in a user namespace.
     """
 
     def __init__(self, machine: Machine, user: str, env: Mapping[str, str]) -> None:
@@ -56,7 +56,7 @@ class ServiceAccount:
         return b"".join(parts)
 
     async def unpack(self, archive: bytes) -> None:
-        """Put a directory that `pack` has returned below `home`, without flushing it."""
+        """Extract an archive from `pack` into `home`, without flushing it."""
         for start in range(0, len(archive), _PART_BYTES):
             write = ("dd", f"of={_ARCHIVE}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
             await self._output(write, archive[start : start + _PART_BYTES])
@@ -121,11 +121,11 @@ class DataDirectoryCache:
         recipe: Sequence[str],
         initialize: Callable[[], Awaitable[object]],
     ) -> None:
-        """Make `directory` in the account's home, by `initialize` or as a copy. Raises NodeError.
+        """Create `directory` in the account's home from the cache, or else by `initialize`. Raises NodeError.
 
         `recipe` is the cache key. It must include the server's version, its options and the schema.
         """
-        # A directory that was created on a remote host must never be used by a server on this host.
+        # The key includes the machine's type, so that data from an untrusted remote host is never used locally.
         key = repr((type(account.machine), directory, *recipe))
         async with self._lock:
             if not (archive := self._archives.get(key) or sharing.recall(key)):

@@ -53,7 +53,7 @@ class SqlClient(Protocol):
 
 
 async def transact(client: SqlClient, level: IsolationLevel, steps: Sequence[Sequence[Any]]) -> Reply:
-    """Perform appends, increments and gets in one transaction. The reply has the steps with their answers."""
+    """Run appends, increments and gets in one transaction. The reply lists each step with its result."""
     try:
         answers = await _before_commit(client, level, steps)
         return replace(await client.commit(), value=answers)
@@ -87,7 +87,7 @@ async def _perform(client: SqlClient, f: str, key: str, value: Any) -> Any:
 
 
 class AdminPool:
-    """The operator's connections to one node. `error` is the base class of the driver's exceptions."""
+    """A pool of administrative connections to one node. `error` is the base class of the driver's exceptions."""
 
     def __init__(self, node: str, connect: Callable[[], SqlClient], error: type[Exception]) -> None:
         self._node = node
@@ -129,7 +129,7 @@ class AdminPool:
 
 
 class WorkloadClient:
-    """The workloads' operations on one node. The `route` of the system must lead to its primary."""
+    """Runs the workloads' operations on one node. `system.route` must return the current primary."""
 
     def __init__(self, node: str, client: SqlClient, system: System, isolation: IsolationLevel) -> None:
         self._node = node

@@ -1,8 +1,4 @@
-"""Base classes for the SQL systems.
-
-`SqlSystem` is the base of all of them. `OperatedSystem` adds failover by Acked, and `BackedUpSystem` adds backups
-and clones.
-"""
+"""Base classes for the adapters of PostgreSQL, MySQL and MariaDB."""
 
 import abc
 import secrets
@@ -39,7 +35,7 @@ FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who r
 
 
 class SqlSettings:
-    """The contract, ports and build that are derived from a scenario's settings."""
+    """The guarantees (contract), ports and server build that are derived from a scenario's settings."""
 
     contract: Contract
     ports: Mapping[str, int]
@@ -71,13 +67,13 @@ class SqlNode(Protocol):
 
 
 class SqlServer(SqlNode, ReplicatedServer, Demotable, Protocol):
-    """A server of a `ReplicaGroup`."""
+    """A server whose role is managed by Acked's `ReplicaGroup`, which performs failovers."""
 
     async def has_data(self) -> bool:
         return await self.account.has("data")
 
     async def status(self) -> NodeStatus:
-        """Return the server's role and positions."""
+        """Return the server's role and log positions."""
 
 
 class BackedUpServer(SqlServer, Protocol):
@@ -131,7 +127,7 @@ class SqlSystem(SystemWithBuild, ConfigurableSystem, Generic[NodeT]):
 
 
 class OperatedSystem(SqlSystem[ServerT]):
-    """Runs its servers as a `ReplicaGroup`. A subclass's `__init__` also calls `_fail_over_after`."""
+    """A system in which Acked performs failovers. A subclass must also call `_fail_over_after` in `__init__`."""
 
     switchover_by = ReplicaGroup.OPERATOR
 

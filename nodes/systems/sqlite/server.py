@@ -1,4 +1,4 @@
-"""A small network server for the lists in an SQLite database in the working directory. It does not replicate.
+"""A small network server that stores lists in an SQLite database in the working directory. It does not replicate.
 
     python -m nodes.systems.sqlite.server serve ADDRESS PORT JOURNAL SYNCHRONOUS
     python -m nodes.systems.sqlite.server check
@@ -27,7 +27,7 @@ _READ = "SELECT element FROM elements WHERE list = ? ORDER BY place"
 
 
 class StoredLists:
-    """One connection to the database, which requests use in turn."""
+    """The lists in the database. Requests share one connection, and run one at a time."""
 
     def __init__(self, journal: str, synchronous: str) -> None:
         self._lock = threading.Lock()
@@ -42,7 +42,6 @@ class StoredLists:
             os.close(file)
 
     def answer(self, request: Message, connection: Connection) -> Message:
-        """Carry out `append` or `read`."""
         if not self._lock.acquire(timeout=BUSY_S):
             return {"refused": "the database is busy"}
         try:

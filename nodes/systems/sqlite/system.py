@@ -40,7 +40,7 @@ FILES = (
     *(f"nodes/systems/{name}.py" for name in ("__init__", "sqlite/__init__", "sqlite/server")),
     "nodes/mirror",
 )
-"""The code that the server and the mirror need on a machine."""
+"""The source files that a machine needs to run the SQLite server and Acked's file mirror."""
 
 
 class SqliteOptions(PortOptions, frozen=True):
@@ -62,7 +62,6 @@ class SqliteClient:
         self._connection: NodeConnection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        """Insert a row, in a transaction of its own."""
         await self.ask(op="append", key=key, element=element)
         return Reply(node=self._node)
 
@@ -77,7 +76,7 @@ class SqliteClient:
             self._connection.close()
 
     async def ask(self, **request: Any) -> dict[str, Any]:
-        """Return the server's answer."""
+        """Send a request, connecting first if necessary, and return the server's answer."""
         if self._connection is None or self._connection.lost:
             try:
                 self._connection = await NodeConnection.open(self._address, timeout_s=CONNECT_S)
@@ -90,7 +89,7 @@ class SqliteClient:
 
 
 class Sqlite:
-    """SQLite as a `nodes.systems.mirror.system.Application`. `code` is the directory of the server's source."""
+    """Runs SQLite, alone or on Acked's file mirror. `code` is the directory of the server's source code."""
 
     def __init__(self, options: SqliteOptions, port: int, code: str = OWN_CODE) -> None:
         self._options, self._port, self._code = options, port, code
@@ -151,7 +150,6 @@ class SqliteSystem(System):
         return contract_for(Mode.ASYNC, self.config.nodes)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return how SQLite journals and flushes."""
         return self._settings
 
     async def setup(self, cluster: Cluster) -> None:
@@ -162,7 +160,7 @@ class SqliteSystem(System):
         await machine.start("sqlite", self._sqlite.command(machine, machine.directory))
 
     async def status(self, node: str) -> NodeStatus:
-        """Return the primary's role if the server answers."""
+        """Report the node as the primary. Raises NodeError if the server does not answer."""
         await self.version(node)
         return NodeStatus(role=Role.PRIMARY)
 

@@ -1,7 +1,7 @@
-"""Loads modified copies of the reference store, and packs Acked's source code for remote machines.
+"""Loads modified copies of the reference store (Acked's own database), and packs source code for remote machines.
 
 Simulated nodes and all clients run in the harness's process. To run a modified store there, such as one with a
-planted bug, `load` imports the copy under a package name that differs from the name of the original.
+deliberately planted bug, `load` imports the copy under a new package name.
 
 `pack` builds a zip file for a machine that cannot read the harness's files. The file includes bytecode, because
 compiling takes most of a node's startup time on a slow machine. Other versions of Python ignore the bytecode.
@@ -82,7 +82,6 @@ def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = N
 
 
 def _compiled(directory: Path, name: str, source: bytes) -> bytes:
-    """Return the bytecode of a module. Python loads it without checking the source."""
     file, kept = directory / "source.py", directory / "kept.pyc"
     file.write_bytes(source)
     py_compile.compile(

@@ -1,7 +1,7 @@
-"""Connects an SSH channel to the agent's socket, and starts the agent if it is not running.
+"""Connects an SSH channel to the agent, Acked's server on a remote host. Starts the agent if it is not running.
 
-sshd starts this process for each connection. The process first sends the agent the address that the connection
-comes from. Then it copies data between its standard input and output and the socket.
+sshd starts this process for each connection. The process first sends the client's IP address to the agent. Then it
+copies data between its standard input and output and the agent's Unix socket.
 """
 
 import fcntl
@@ -19,7 +19,6 @@ from harness.interpreter import Imports
 SOCKET, LOCK, LOG = "agent.sock", "agent.lock", "agent.log"
 
 _START_S = 60.0
-"""How long the agent may take to start on an emulated or busy host."""
 _END_S = 30.0
 READ_BYTES = 1 << 18
 
@@ -35,7 +34,7 @@ def attach(directory: Path, code: str, ssh_connection: str) -> None:
 
 
 def management_paths(ssh_connection: str) -> list[tuple[str, int]]:
-    """Return the harness's address and sshd's port from the value of SSH_CONNECTION, if it has them."""
+    """Parse SSH_CONNECTION into one pair of the harness's address and sshd's port. Return [] if it is invalid."""
     fields = ssh_connection.split()
     # Neither nft nor tc understands the interface name after a link-local address.
     return [(fields[0].partition("%")[0], int(fields[3]))] if len(fields) == 4 else []
@@ -91,7 +90,7 @@ def _relay(agent: socket.socket) -> bool:
 
 
 def _await_end(lock: int) -> None:
-    """Wait until the host is cleaned up or the harness disconnects. The harness waits for this process to exit."""
+    """Wait until the agent has cleaned up and released `lock`, or until the harness disconnects."""
     end = time.monotonic() + _END_S
     while time.monotonic() < end:
         try:

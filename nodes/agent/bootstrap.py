@@ -1,12 +1,11 @@
-"""The first code that runs on a remote host. It receives the agent's code and then executes `attach`.
+"""The first code that runs on a remote host. It receives the code of Acked's agent, and starts that code.
 
 This source is passed to `python3 -c`, so it must be short. It must be valid Python 3.6, so that it can report an
 old interpreter. Input is read unbuffered, because the remaining input belongs to the agent. Each line of output
 starts with MARK, to distinguish it from the output of a login shell.
 
-The arguments are the directory (empty for the default), the name of the code package, and SSH_CONNECTION. The
-script sends `{"cached": bool}`, reads a line with a size (0 if cached) and a zip file of that size, and sends
-`{"ready": true}`. It may send `{"error": reason}` in place of either message.
+The script sends `{"cached": bool}` to say whether the host already has the code. It then reads a line with a size
+(0 if cached) and a zip file of that size, and sends `{"ready": true}`. On failure, it sends `{"error": reason}`.
 """
 
 import io
@@ -47,7 +46,7 @@ def read(limit: int) -> bytes:
 
 
 def main(requested: str, code: str, ssh_connection: str) -> None:
-    """Create the directory, unpack the code, and execute `attach`."""
+    """Unpack the code below the directory `requested` (empty for the default), and run its `attach` command."""
     python = "{}.{}".format(*sys.version_info[:2])
     if sys.version_info < (3, 11):  # noqa: UP036 - this runs on any Python
         send(
@@ -86,12 +85,12 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
         undo(directory, fresh)
         return
     except OSError as error:
-        undo(directory, fresh)  # before the message, because the harness then disconnects
+        undo(directory, fresh)  # clean up first, because the harness disconnects when it receives the error
         send(error=f"{error.filename or directory} cannot be written: {error.strerror}")
         return
     try:
         send(ready=True)
-    except BrokenPipeError:  # no agent will start that could remove the code
+    except BrokenPipeError:  # the agent normally removes the code, but now it will never start
         undo(directory, home if data else fresh)
         return
     options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # reuse this interpreter's options
@@ -100,7 +99,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
 
 
 def boot_id() -> str:
-    """Identify this boot. Code that was unpacked in an earlier boot may not have been flushed."""
+    """Return an id of this boot. Code unpacked in an earlier boot is not reused, because it may be incomplete."""
     return Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 

@@ -1,9 +1,7 @@
 """Undoes all faults on a remote host and removes everything that Acked created there.
 
-Cleanup inspects the host itself, so it also works after the agent has crashed.
-
-This module also manages the control group (cgroup v2) of the agent and of all processes that the agent starts.
-Cleanup kills that group as a whole, and the firewall uses the group to recognize the sockets of those processes.
+Cleanup inspects the host itself, so it also works after a crash of the agent, which is Acked's server on the host.
+The agent and all processes that it starts belong to one control group (cgroup v2), which cleanup kills as a whole.
 """
 
 import errno
@@ -66,7 +64,6 @@ def log(text: str) -> None:
 
 
 def _clean_once(directory: Path) -> Iterator[str]:
-    """Run every undo step and then every check, and yield the problems."""
     steps: list[Callable[[], Iterator[str] | None]] = []
     if os.geteuid() == 0:
         steps += [mapped_disk.unblock]
@@ -83,7 +80,7 @@ def _clean_once(directory: Path) -> Iterator[str]:
         try:
             yield from step() or ()
         except FileNotFoundError:
-            pass  # already removed, or the program is not installed and so cannot have changed anything
+            pass  # the object is already gone, or the tool that would have created it is not installed
         except (AckedError, OSError, RuntimeError) as error:
             yield str(error)
 

@@ -1,17 +1,15 @@
 """Manages Acked's nftables table on a remote host. Deleting the table undoes all of its effects.
 
 The first rules accept the harness's SSH connections, so that no partition or power cut affects them. A partition
-drops packets on the receiving host, except that packets to the clients are dropped on the sending host. Probes are
-dropped by separate rules, so that they do not count as evidence that a partition affected real traffic.
+drops packets on the receiving host, except that packets to the clients are dropped on the sending host. The number
+of dropped packets is the evidence that a partition affected real traffic. Probes, the connections with which Acked
+tests reachability, are therefore dropped by separate rules and are not counted.
 
-The table also separates the run from other users of the network:
+The table also isolates the run's processes, which the kernel recognizes by their control group. Hosts that are
+neither nodes nor clients cannot connect to these processes. On the ports of the system under test, nodes and
+clients can connect only to these processes, and never to an unrelated server that has taken such a port.
 
-- Outside hosts, which are neither nodes nor clients, cannot connect to the run's processes. The kernel recognizes
-  these processes by their control group, so the host's other services stay reachable.
-- On the ports of the system under test, nodes and clients can connect only to the run's processes. An unrelated
-  server that binds such a port while a node is down therefore receives nothing.
-
-The rules apply only while the agent renews a lease. If the agent crashes, the kernel soon accepts all packets.
+The rules expire unless Acked's agent on the host renews them, so a crashed agent cannot leave a partition behind.
 """
 
 import asyncio
@@ -34,7 +32,7 @@ _FAMILIES = {4: ("ipv4_addr", "ip"), 6: ("ipv6_addr", "ip6")}
 _CLOSING = frozenset({0x04, 0x09, 0x0B})
 """The TCP states FIN_WAIT1, LAST_ACK and CLOSING, in which the kernel still sends for a closed socket."""
 _DEEPEST = 8
-"""nft matches a control group only at a given depth, which is unknown in a container. Each depth gets a rule."""
+"""nft matches a control group only at a given depth, so each depth up to this one gets its own rule."""
 _ORPHAN_TIMEOUT = "15m"
 """This is longer than the kernel keeps retransmitting on behalf of a process that has exited."""
 
@@ -51,7 +49,7 @@ class ManagementPath(NamedTuple):
 
 
 class Firewall:
-    """The nftables table of one host. It also implements the `Cable` of the host's machine.
+    """The nftables table of one host. As a `Cable`, it also disconnects the host's node during a power cut.
 
     `unavailable_reason` explains why the table does not exist, and is empty while it does.
     """
@@ -92,16 +90,17 @@ class Firewall:
             await self._change([_spare(path)])
 
     async def reject_outsiders(self, group: str | None, ports: Collection[int]) -> str:
-        """Reject outside hosts' connections to a control group, and the cluster's to other sockets on `ports`.
+        """Reject connections from outside the cluster to the processes in the control group `group`.
 
-        Return the reason if the rules could not be added, and otherwise an empty string.
+        Also reject connections from the cluster to any other process that listens on one of `ports`. Return the
+        reason if the rules could not be added, and otherwise an empty string.
         """
         if self.unavailable_reason or group is None:
             return self.unavailable_reason or "its control groups (cgroup v2) cannot be changed"
         own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
         added = [f"outsiders {match} reject with tcp reset" for match in own]
         added += [f"only_own {match} return" for match in own]
-        # This matches every socket that has a control group. One that is half open or in TIME_WAIT has none.
+        # This rule matches any socket with a control group. Half-open and TIME_WAIT sockets have none.
         added.append("only_own socket wildcard <= 1 reject with tcp reset")
         senders = ('iif "lo"', "ip saddr @everyone4", "ip6 saddr @everyone6")
         added += [f"input tcp dport {port} {sender} jump only_own" for port in ports for sender in senders]
@@ -191,7 +190,7 @@ def rules(probe_port: int, everyone: Collection[str]) -> str:
 
 
 def orphans(tables: Iterable[tuple[int, str]]) -> list[str]:
-    """Return the commands that block orphaned connections, given the text of /proc/net/tcp and tcp6."""
+    """Return commands that block the connections of exited processes, given /proc/net/tcp and tcp6 as text."""
     script = []
     for version, text in tables:
         for line in text.splitlines()[1:]:
@@ -257,7 +256,6 @@ def _tcp_tables() -> Iterator[tuple[int, str]]:
 
 
 def _end(text: str) -> tuple[str, int]:
-    """Parse an address and port from /proc/net, where an address is 32-bit words in host byte order."""
     words, _, port = text.partition(":")
     raw = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
     address = ipaddress.ip_address(raw)

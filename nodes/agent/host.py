@@ -1,12 +1,12 @@
-"""The service that the harness calls on a remote host. It creates the run's machine, firewall and injectors.
+"""The service that the harness calls on a remote host. It runs inside the agent, Acked's server on that host.
 
-The service listens on a probe port, which hosts and clients use to find each other's addresses. It answers each
-connection with the agent's identity and the caller's address. Only the receiver knows that address, because a host
-may have several addresses and a router may translate them.
+The service creates the firewall, the fault injectors and the machine, which is a set of namespaces for one node.
 
-The service also watches the ports of the system under test for foreign listeners, which are sockets of processes
-that are not part of the run. A command that was meant for the run's server would reach such a process and could
-destroy its data. Listeners on any address count, because commands on the machine can also reach 127.0.0.1.
+Hosts and clients find each other's addresses by connecting to the service's *probe port*. The service answers with
+the agent's identity and the caller's address, which the caller may not know if a router translates addresses.
+
+The service also watches the ports of the system under test for foreign listeners, which are processes that are not
+part of the run. A command that was meant for the run's server could reach such a process and destroy its data.
 """
 
 import asyncio
@@ -63,7 +63,7 @@ async def host_addresses() -> list[str]:
 def own_addresses(interfaces: list[dict[str, Any]]) -> list[str]:
     """Return the addresses in the output of `ip -j address`, the short-lived ones last.
 
-    ip prints an empty object for each address that it filters out. A `dadfailed` address belongs to another host.
+    ip prints an empty object for each address that it filters out. A `dadfailed` address is used by another host.
     """
     entries = (entry for interface in interfaces for entry in interface.get("addr_info", ()))
     own = [entry for entry in entries if "local" in entry and not entry.get("dadfailed")]
@@ -84,7 +84,7 @@ async def _seen_as(identity: str, address: str, port: int) -> str:
 
 _SCAN_INTERVAL_S = 0.05
 _CPU_SHARE = 0.02
-"""The largest fraction of a CPU that the port watch may use. On a slow host, it polls less often."""
+"""The largest fraction of a CPU that `PortWatch` may use. On a slow host, it polls less often."""
 
 # See sock_diag(7). /proc/net/tcp has the same data, but the kernel scans all connections to generate that file.
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
@@ -94,8 +94,6 @@ _SOCKET = struct.Struct("=20x2s2x16s40xII")
 
 
 class _Listener(NamedTuple):
-    """A listening TCP socket, and the user who opened it."""
-
     address: str
     port: int
     uid: int
@@ -122,7 +120,7 @@ class PortWatch:
             raise NodeError(conflict)
 
     async def watch(self, on_conflict: Callable[[str], None]) -> None:
-        """Poll until a foreign listener appears. From now on, `check` also passes its error to the callback."""
+        """Poll until a foreign listener appears. `on_conflict` receives the error, even if `check` finds it."""
         self._on_conflict = on_conflict
         with suppress(NodeError):
             while self._names:
@@ -134,7 +132,6 @@ class PortWatch:
                 await asyncio.sleep(max(_SCAN_INTERVAL_S, took_s / _CPU_SHARE))
 
     def _has_unverified(self) -> bool:
-        """Return whether a listener's owner has yet to be checked. This is fast enough to need no thread."""
         with suppress(OSError):  # `check` reports the error
             return any(each.port in self._names and each.inode not in self._verified for each in _listeners())
         return True
@@ -165,13 +162,12 @@ class PortWatch:
                 self._verified.add(listener.inode)
             elif holder := _holder(listener, everyone):
                 yield listener, holder
-            # Descriptors are unreadable for another user's process, but also for one of ours that is exiting.
+            # The owner is unknown: it belongs to another user, or it is one of our processes and is exiting.
             elif not own or os.geteuid() not in (0, listener.uid):
                 yield listener, f"a process of the user {listener.uid}"
 
 
 def _listeners() -> Iterator[_Listener]:
-    """Yield the listening TCP sockets of this network namespace; raises OSError."""
     for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
         for message in _dump(family):
             port, address, uid, inode = _SOCKET.unpack_from(message)
@@ -194,7 +190,6 @@ def _dump(family: int) -> Iterator[bytes]:
 
 
 def _holder(listener: _Listener, pids: Iterable[int]) -> str:
-    """Return the name and the id of the first process that has the socket open, or an empty string."""
     for pid in pids:
         with suppress(OSError):  # the process has ended, or belongs to another user
             for descriptor in Path(f"/proc/{pid}/fd").iterdir():
@@ -206,14 +201,14 @@ def _holder(listener: _Listener, pids: Iterable[int]) -> str:
 
 
 OUTAGE_MARKER = "outage"
-"""A file that tells the next agent to keep the machine, because the host lost power during a run."""
+"""A file that marks a deliberate power cut of the host. After the reboot, the new agent keeps the disk's data."""
 
 
 class HostFacts(TypedDict):
     """A description of a host."""
 
     identity: str
-    """A random name of the agent."""
+    """A random name that identifies the agent."""
     addresses: list[str]
     kernel: str
     """The boot id of the host's kernel."""
@@ -279,7 +274,7 @@ class HostService:
         return time.monotonic_ns(), self._boot_id
 
     async def locate(self, identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
-        """Look for another host from here (`nodes.agent.host.locate`)."""
+        """Find the addresses at which another host answers this host; see the function `locate`."""
         return await locate(identity, addresses, port)
 
     async def reach(self, address: str, port: int, *, timeout_s: float) -> bool:
@@ -287,7 +282,7 @@ class HostService:
         return await probe.connects(address, port, timeout_s=timeout_s)
 
     async def create(self, spec: MachineSpec, *, blank: bool) -> MachineFacts:
-        """Set up the firewall and boot the machine, with a `blank` disk or with the one from before an outage."""
+        """Set up the firewall and boot the machine. The disk is formatted only if `blank` is true."""
         await self._listen(spec["probe_port"])
         disk, missing = self._choose_disk(spec["device"], spec["disk_mb"])
         firewall = self.firewall
@@ -339,10 +334,10 @@ class HostService:
         self._upload_path(name).unlink(missing_ok=True)
 
     async def expect_outage(self) -> None:
-        """Prepare for a power cut of the host, after which another agent takes over the machine.
+        """Prepare for a power cut of the whole host. After the reboot, a new agent takes over the machine.
 
-        This also flushes the software that the adapter has unpacked, but not the machine's data disk. Finally it
-        stops the processes and sends their pending output, so that no node event is lost in the power cut.
+        This flushes the installed software, but not the machine's data disk. It then pauses the machine's
+        processes and sends their pending output to the harness, so that the power cut loses no output.
         """
         (self._directory / OUTAGE_MARKER).touch()
         with kernel.opened(self._directory) as fd:

@@ -18,9 +18,9 @@ Ts = TypeVarTuple("Ts")
 
 
 class Injectors:
-    """Runs injectors in a thread, one at a time. Raises NodeError.
+    """Injects faults from a worker thread, one call at a time. The methods raise NodeError.
 
-    `directory` is the agent's directory. Packet faults never affect the connections in `management`.
+    `directory` holds Acked's files on the host. Packet faults spare the harness's SSH connections, `management`.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class Injectors:
         return {capability: why for capability, why in reasons.items() if why}
 
     async def shape(self, links: Sequence[ShapedLink]) -> None:
-        """Shape exactly these links from now on."""
+        """Apply packet faults, such as delay or loss, to exactly these links from now on."""
         await self._run(netem.change, self._interfaces, links, list(self._management))
 
     async def packet_counts(self, links: Sequence[ShapedLink]) -> list[dict[str, int]]:
@@ -68,11 +68,11 @@ class Injectors:
         await self._run(clock.drift, self._directory, ppm)
 
     async def break_disk(self, key: str, fault: str, amount: int) -> None:
-        """Start a disk fault."""
+        """Start a disk fault. `key` identifies this injection in a later call of `heal_disk`."""
         await self._run(lambda: self._disk.break_disk(self._machine.root(), key, fault, amount))
 
     async def heal_disk(self, key: str) -> bool:
-        """End a disk fault, and return False if another key keeps it active. A power cut ends all disk faults."""
+        """End the injection `key`. Return False if an overlapping injection keeps the same fault active."""
         machine = self._machine
         return await self._run(lambda: not machine.hardware.boot or self._disk.heal_disk(machine.root(), key))
 
@@ -81,7 +81,7 @@ class Injectors:
         return await self._run(self._disk.effect_counts)
 
     async def probe_disk(self) -> dict[str, Any]:
-        """Return the fields of a `DiskProbe`."""
+        """Test the disk with a write and a flush, and return the fields of a `DiskProbe`."""
         return await self._run(lambda: self._disk.probe(self._machine.root()))
 
     async def repair_disk(self) -> str:

@@ -1,6 +1,6 @@
-"""The wire format between the harness and a remote agent, and exactly-once delivery on top of it.
+"""The wire format and exactly-once delivery between the harness and its agent on a remote host.
 
-A frame is two lengths, a JSON object and raw bytes. The raw part carries the `bytes` values of the object.
+A frame consists of two lengths, a JSON object and raw bytes. Any `bytes` values of the object go in the raw part.
 
 Each side numbers its messages and keeps them until the other side acknowledges them. After a reconnect, it resends
 the unacknowledged messages. Every message therefore arrives once and in order, unless one side crashes. This

@@ -1,6 +1,6 @@
-"""The agent's server process on a remote host. It lasts for one run, even if SSH connections break.
+"""The agent: the server through which the harness controls a remote host during one run.
 
-The agent listens on a Unix socket in its directory, and `attach` connects the harness to that socket. The agent
+The agent listens on a Unix socket, and the module `attach` connects each SSH channel to that socket. The agent
 serves a single harness, which it recognizes by a token. If that harness is disconnected for too long, the agent
 cleans up the host and exits. If the agent is killed, its parent process cleans up. If both are killed, a separate
 watchdog process does.
@@ -35,7 +35,7 @@ _FIRST_CONNECTION_S = 60.0
 
 
 class AgentServer:
-    """Serves one run. `leftovers` is the result of cleaning the host at the start, or None if that was skipped."""
+    """Serves one run. `leftovers` lists what the initial cleanup could not remove, or is None if none was run."""
 
     def __init__(self, directory: Path, leftovers: tuple[str, ...] | None) -> None:
         self._directory = directory
@@ -66,7 +66,7 @@ class AgentServer:
             while True:
                 await asyncio.sleep(LEASE_S / 4)
                 await self._service.firewall.renew()
-        except AckedError as error:  # otherwise a partition could expire without the harness noticing
+        except AckedError as error:  # the firewall rules will expire, which would silently end a partition
             self._shut_down(str(error))
 
     async def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -81,7 +81,7 @@ class AgentServer:
                 self._start_alarm()
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Read the line from `attach`, the hello of the harness, and then requests."""
+        """Read the management addresses from `attach`, then the harness's hello message, and then requests."""
         paths = [ManagementPath(*path) for path in json.loads(await reader.readline())]
         decoder, greeted = FrameDecoder(), False
         while chunk := await reader.read(READ_BYTES):
@@ -100,7 +100,9 @@ class AgentServer:
     async def _greet(self, hello: Frame, paths: list[ManagementPath], writer: asyncio.StreamWriter) -> bool:
         """Answer a hello, and return whether the harness is accepted. If it is, resend the messages it missed."""
         if hello.get("evict"):
-            if self._token is None and self._leftovers is not None:  # nothing has changed since the cleaning
+            if (
+                self._token is None and self._leftovers is not None
+            ):  # no run has used the host since its cleanup
                 writer.write(encode({"left": self._leftovers}))
             self._shut_down("evicted")
             return False
@@ -186,8 +188,8 @@ def serve(code: str, directory: Path) -> None:
 def _start_second_watchdog(code: str, directory: Path) -> subprocess.Popen[bytes]:
     """Start a process that cleans up the host as soon as this process releases its lock.
 
-    The watchdog has its own session and systemd scope, so that one signal does not end both processes. The waiting
-    process is flock(1), which uses so little memory that the OOM killer will not choose it.
+    The watchdog has its own session and systemd scope, so that one signal cannot kill it along with this process.
+    It waits in flock(1), which uses so little memory that the OOM killer will not choose it.
     """
     systemd = os.geteuid() == 0 and Path("/run/systemd/system").is_dir()
     scope = ["systemd-run", "--scope", "--quiet", "--collect"] if systemd else []

@@ -1,9 +1,7 @@
-"""The service that operates one machine, on the host that runs the machine.
+"""The service that operates one machine, which is a set of Linux namespaces with a disk.
 
-`nodes.backends.agent_machine.AgentMachine` is its client. For a local machine, the client calls the service
-directly. For SSH and Vagrant machines, it calls the same coroutines through a proxy
-(`nodes.backends.ssh.channel`). Arguments and results must therefore be JSON values or bytes, and a tuple may
-arrive as a list.
+The harness calls the service directly for a local machine, and through an RPC proxy for a remote one. Arguments
+and results must therefore be JSON values or bytes, and a tuple may arrive as a list.
 """
 
 import asyncio
@@ -67,7 +65,7 @@ class MachineService:
         await self.processes.end_by(self.hardware.replace_disk())
 
     async def disk_identity(self) -> str:
-        """Return the identity of the disk."""
+        """Return an identifier that changes whenever the disk is formatted."""
         return await asyncio.to_thread(self.disk.identity)
 
     async def stall_flushes(self) -> str | None:
@@ -75,14 +73,14 @@ class MachineService:
         return await asyncio.to_thread(self._stalling_disk.stall) if self.hardware.boot else None
 
     async def flush_completes(self) -> bool:
-        """Start a trial flush, and return whether it completes as quickly as on a healthy disk."""
+        """Flush a temporary file, and return whether the flush completes as quickly as on a healthy disk."""
         trial = self._trial = TrialFlush(Path(f"{self.root()}{self.disk.directory}"))
         trial.start()
         await asyncio.to_thread(trial.join, _TRIAL_S)
         return trial.passed
 
     async def release_flushes(self) -> None:
-        """End the stall, and wait until the trial flush has completed; raises NodeError."""
+        """End the stall, and wait for the flush that `flush_completes` started. Raises NodeError if it hangs."""
         await asyncio.to_thread(self._stalling_disk.release)
         if trial := self._trial:
             await asyncio.to_thread(trial.join, RELEASE_S)

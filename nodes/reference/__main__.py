@@ -48,7 +48,6 @@ def _report(lines: bytes) -> None:
 
 
 def _event_logger(name: str) -> Callable[[bytes], None]:
-    """Return a function that logs events as text to standard error, except the frequent `stored` and `applied`."""
 
     def log_events(lines: bytes) -> None:
         for line in lines.splitlines():

@@ -1,7 +1,4 @@
-"""An asyncio client for the reference store, which finds the primary automatically.
-
-An operation that does not succeed raises either `RefusedError` or `UnknownError`.
-"""
+"""An asyncio client for the reference store. It finds the primary automatically."""
 
 import asyncio
 import contextlib
@@ -90,11 +87,11 @@ class NodeConnection(asyncio.Protocol):
 
 
 class StoreClient:
-    """A client that talks to the whole cluster, or to a single node if `only` names one.
+    """A client of the whole cluster, or of the node `only`. Operations raise `RefusedError` or `UnknownError`.
 
     `session` is a name that no other client uses. With a session, the client retries writes of unknown outcome
     until the timeout, and the store applies each write only once. A session's writes must not overlap. `first` is
-    the position of the node to contact first. Different values spread many clients over the cluster.
+    the index in `nodes` of the node to contact first.
     """
 
     def __init__(
@@ -121,8 +118,6 @@ class StoreClient:
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
-
-    # Operations
 
     async def get(
         self, key: str, *, replica: bool = False, max_lag_ms: float | None = None

@@ -61,7 +61,6 @@ async def _ask(options: argparse.Namespace, only: str | None) -> dict[str, Any]:
 
 
 async def _advice(options: argparse.Namespace) -> str:
-    """Return a hint to append to a refusal if the cluster was never bootstrapped."""
     statuses = await asyncio.gather(*(_status(options, name) for name in options.nodes))
     answered = [status for status in statuses if status is not None]
     if not answered or any(status["epoch"] or status["role"] == "primary" for status in answered):
@@ -89,7 +88,6 @@ def _request(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def _json(text: str) -> Any:
-    """Parse `text` as JSON, or return it unchanged if it is not valid JSON."""
     try:
         return json.loads(text)
     except ValueError:

@@ -1,8 +1,8 @@
 """The state that all roles of a reference store node share, and the interface that each role implements.
 
-`NodeCore` contains the log, the key-value state, the durable metadata and the pending effects. `Snapshots` decides
-when to take a snapshot and compact the log. A `NodeRole` (primary, replica or candidate) never replaces itself:
-it returns a `RoleChange`, which the node then applies.
+`NodeCore` contains the log, the key-value state and the durable metadata. It does no I/O, but queues requests for
+I/O, called *effects*. `Snapshots` decides when to take a snapshot and compact the log. A `NodeRole` (primary,
+replica or candidate) never replaces itself: it returns a `RoleChange`, which the node then applies.
 """
 
 import random
@@ -67,20 +67,18 @@ class NodeCore:
         self.state = found.state
         self.snapshots = Snapshots(settings, self.out, found.snapshot)
         self.generation = 0
-        """Increases whenever entries are replaced, so that a running flush of the old entries is ignored."""
+        """Increases whenever log entries are replaced, so that the result of an earlier flush can be ignored."""
         self.flushing = self.reloading = self.disk_full = self.stopping = False
         self.delayed: deque[tuple[int, int]] = deque()
-        """The commit indexes that a replica has learned and may not apply yet, as (due time, index)."""
+        """The commit indexes that a replica will apply after its configured delay, as (due time, index)."""
         self.due_commit = self.commit
         self.vouches = found.vouches or settings.mode is not Mode.SEMI_SYNC_MEMORY
         if found.meta.record is None:  # a blank node has never acknowledged anything
             self.vouch()
 
-    # Durable metadata
-
     @property
     def record(self) -> Record | None:
-        """The protection record that this node has stored (see `rules.Record`)."""
+        """The stored protection record, which lists the cluster's members and the nodes that are in sync."""
         return self.meta.record
 
     @property
@@ -104,8 +102,6 @@ class NodeCore:
             self.vouches = True
             self.out.append(fx.Vouch())
 
-    # Output
-
     def send(self, peer: str, message: ms.Message, blob: bytes = b"") -> None:
         """Send a message if `peer` is connected."""
         if peer in self.connected:
@@ -116,7 +112,7 @@ class NodeCore:
         self.out.append(fx.SendReply(request, body, until_ns))
 
     def report(self, event: str, now: int, **details: Any) -> None:
-        """Emit a node event, which a harness or a log can record."""
+        """Emit a node event: a JSON record of a state change, for the harness or for the node's text log."""
         self.out.append(fx.Report({"event": event, "at": now, **details}))
 
     def report_stored(self, first: int, last: int, medium: str, now: int) -> None:
@@ -125,7 +121,7 @@ class NodeCore:
             self.report("stored", now, epoch=epoch, first=start, last=stop, medium=medium)
 
     def report_truncated(self, after: int, now: int, **how: bool) -> None:
-        """Report that this node drops the entries after `after`, to follow the current primary."""
+        """Report that this node drops the entries after index `after` in order to match the primary's log."""
         for epoch, first, last in self.log.ranges_between(after + 1, self.log.last):
             self.report(
                 "truncated", now, epoch=epoch, first=first, last=last, follows=self.meta.current_epoch, **how
@@ -135,8 +131,6 @@ class NodeCore:
         """Report the applied index, but only if an apply delay makes it differ from the commit index."""
         if self.settings.apply_delay_ns:
             self.report("applied", now, offset=self.applied)
-
-    # The log and the state
 
     def write(self) -> None:
         """Write the log's new entries to its file."""
@@ -164,10 +158,7 @@ class NodeCore:
             self.flushed = upto
 
     def apply(self, upto: int, now: int) -> dict[int, CommandResult]:
-        """Apply the log to the state up to `upto`, and return the results by index.
-
-        All roles apply entries through this method, so a primary applies the same bytes as its replicas.
-        """
+        """Apply the log entries up to index `upto` to the key-value state, and return their results by index."""
         results: dict[int, CommandResult] = {}
         if upto > self.applied and not self.reloading:
             for index in range(self.applied + 1, upto + 1):
@@ -179,7 +170,7 @@ class NodeCore:
         return results
 
     def truncate(self, after: int, now: int) -> None:
-        """Remove the entries after index `after`, which the primary lacks. They are reported and saved."""
+        """Remove the entries after index `after`, which the primary lacks. A copy is saved for inspection."""
         assert after >= self.snapshots.floor, "entries in a snapshot cannot be truncated"
         self.report_truncated(after, now)
         self.out.append(fx.TruncateLog(after, tuple(self.log.truncate(after))))
@@ -191,9 +182,9 @@ class NodeCore:
             self._roll_back()
 
     def install(self, index: int, frames: list[bytes], common: int, now: int) -> None:
-        """Replace the log by the primary's snapshot up to `index`, followed by `frames`.
+        """Replace the log with the primary's snapshot up to `index`, followed by the entries in `frames`.
 
-        The two logs are equal up to `common`. Every entry that the new log lacks is reported as truncated.
+        The old log equals the primary's up to `common`. Entries that the new log lacks are reported as truncated.
         """
         self.report_truncated(min(common, index + len(frames)), now, by_snapshot=True)
         self.reloading = True
@@ -217,8 +208,8 @@ RETRY_NS = 1_000_000_000
 class Snapshots:
     """Tracks a node's current snapshot and the snapshot being written. Effects are appended to `out`.
 
-    `current` is the last index in the current snapshot. Setting `wanted` starts a snapshot even though the log is
-    short. `busy` is true while rows remain to be written.
+    `current` is the last log index that the current snapshot covers. Setting `wanted` requests a snapshot
+    regardless of the size of the log. `busy` is true while rows of a snapshot remain to be written.
     """
 
     def __init__(self, settings: NodeSettings, out: list[fx.Effect], current: int) -> None:
@@ -315,10 +306,10 @@ RoleChange = BecomeReplica | BecomeCandidate | BecomePrimary
 
 
 class NodeRole:
-    """The base class of roles. Each role overrides the handlers of the events that concern it."""
+    """The base class of roles. Each role overrides the handlers that it needs."""
 
     def end_batch(self, now: int) -> None:
-        """Perform the writes, flushes, sends and acknowledgments that the last batch of events made possible."""
+        """Perform the writes, flushes, sends and acknowledgments that the latest inputs have made possible."""
 
     def tick(self, now: int) -> RoleChange | None:
         """Handle expired timers."""

@@ -1,7 +1,4 @@
-"""Performs the disk operations that a node requests (see `effects`), and notifies the node when they complete.
-
-Flushes, snapshots and new segments are slow, so the host runs them in the background.
-"""
+"""Performs the disk operations, or *effects*, that a node requests, and notifies the node when they complete."""
 
 import asyncio
 import errno
@@ -23,8 +20,8 @@ def _ignore(*_: object) -> None:
 class DiskEffects:
     """Performs the disk operations of one running node.
 
-    `dispatch(handler, *args)` must call the handler unless the node has stopped, and then schedule `Node.drain`.
-    An exception from the handler must stop the node.
+    `dispatch(handler, *args)` must call the handler unless the node has stopped, and then schedule `Node.drain`,
+    which collects the node's next effects. An exception from the handler must stop the node.
     """
 
     def __init__(self, node: Node, storage: Storage, host: StoreHost, dispatch: Callable[..., None]) -> None:
@@ -89,7 +86,7 @@ class DiskEffects:
                 self._run_in_background(storage.load_snapshot, node.reloaded, failed=self._reload_failed)
 
     def prepare_spare(self) -> None:
-        """Allocate the log's next segment ahead of time. This is also how the node notices a full disk."""
+        """Allocate the log's next segment file ahead of time. If that fails, the node learns of a full disk."""
         spare = self._storage.wal.spare
         if not self._preparing_spare and not spare.ready:
             self._preparing_spare = True

@@ -1,8 +1,7 @@
 """Effects: the I/O operations that a node's state machine requests and that the server performs in order.
 
-Each effect must complete before the next begins. The exceptions run in the background, and their docstrings name
-the `Node` method that is called on completion. If the machine crashes between two effects, the first has happened
-and the second has not.
+Most effects complete before the next one begins, so a crash between two effects leaves only the first one done.
+Slow effects run in the background, and their docstrings name the `Node` method that is called on completion.
 """
 
 from typing import Any
@@ -60,7 +59,7 @@ class FlushNow(Effect):
 
 @readonly
 class Vouch(Effect):
-    """Record that the log is complete (see `rules`), in a marker that survives a kill but not a power cut."""
+    """Set a marker that says that the log has every acknowledged entry. It survives a kill but not a power cut."""
 
 
 @readonly
@@ -84,8 +83,8 @@ class Send(Effect):
 class SendReply(Effect):
     """Answer a client's request. `until_ns` is the end of the primary's lease, or 0 for no limit.
 
-    The process may be paused between its decision and the answer. If the clock has passed `until_ns` by then, the
-    client gets an unknown outcome instead of `body`.
+    The process may be paused before it sends the answer. If the lease has ended by then, the client is told that
+    the outcome is unknown, and does not receive `body`.
     """
 
     request: int
@@ -95,7 +94,7 @@ class SendReply(Effect):
 
 @readonly
 class Report(Effect):
-    """Emit a node event. It is emitted before any effect that results from the event."""
+    """Emit a JSON record of a state change for the harness, before any effect that results from the change."""
 
     event: dict[str, Any]
 
@@ -147,7 +146,7 @@ class WritePart(Effect):
 
 @readonly
 class InstallSnapshot(Effect):
-    """Atomically make the received snapshot current and restart the log after it, with `frames`.
+    """Atomically make the received snapshot current, and start a new log that contains `frames`.
 
     The old log is saved for inspection. On completion, `Node.installed` or `Node.install_failed` is called.
     """
@@ -163,4 +162,4 @@ class Reload(Effect):
 
 @readonly
 class Stop(Effect):
-    """Exit the process after the messages and replies of this batch have been sent."""
+    """Exit the process after all queued messages and replies have been sent."""

@@ -119,8 +119,8 @@ def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, le
     if 0 < request.succeeds == core.meta.current_epoch:
         return None  # the primary has handed over to this candidate, which has the primary's whole log
     if core.settings.failover is Failover.MANUAL:
-        # The last primary may resume after a restart if nobody was promoted since. A longer log on the voter
-        # does not matter, because the primary flushed every write before it acknowledged the write.
+        # With manual failover, a restarted primary may resume if no other node was promoted meanwhile. Logs need
+        # no comparison, because the primary flushed every write to its own log before acknowledging it.
         return None if core.settings.leads(peer, core.meta.current_epoch) else "leaves it to an operator"
     if leading:
         return "is the primary itself"

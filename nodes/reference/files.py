@@ -1,7 +1,7 @@
 """The file system interface of the reference store, which both real and simulated disks implement.
 
-Descriptors are integers, as in POSIX. Content is durable only after `sync` or `sync_data`, and a new or changed
-name only after `sync_directory`. Every method raises OSError as the system call would.
+Descriptors are integers, as in POSIX. A file's content is durable only after `sync` or `sync_data`. A new or
+changed name is durable only after `sync_directory`. Every method raises OSError as the system call would.
 """
 
 import fcntl
@@ -41,7 +41,7 @@ class Files(Protocol):
         """Make content and length durable."""
 
     def sync_data(self, descriptor: int) -> None:
-        """Make the content durable, and the length where that is needed to read it."""
+        """Make the content durable, as fdatasync does."""
 
     def rename(self, old: Path, new: Path) -> None:
         """Rename a file atomically, replacing any file at `new`."""

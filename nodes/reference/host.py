@@ -19,7 +19,7 @@ from typing import Protocol, TypeVar
 
 from nodes.reference.files import Files, HostFiles
 
-_DIRECTORY = Path("/dev/shm")  # noqa: S108 - links and other users' files are ignored
+_DIRECTORY = Path("/dev/shm")  # noqa: S108 - safe, because symbolic links and other users' files are ignored
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -99,7 +99,7 @@ class StoreHost(Protocol):
         """Run a blocking job in the background, after all earlier jobs. Then call `then(result, error)`."""
 
     def report(self, lines: bytes) -> None:
-        """Emit node events as JSON lines. The lines are written out before this method returns."""
+        """Emit JSON lines that describe the node's state changes. They are written before this method returns."""
 
     def log(self, line: str) -> None:
         """Log a human-readable line."""

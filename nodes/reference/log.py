@@ -3,9 +3,8 @@
 `Log` contains the entries since the last compaction, and the index range of every epoch since the cluster was
 created. The copy on disk is in `wal`. Snapshots limit the size of both copies (see `core.Snapshots`).
 
-An entry is encoded as a *frame*, which is the same on disk and on the network.
-A frame is `length u32 | crc32 u32 | body`, and the CRC covers the body. A body is `index u64 | epoch u64 |
-payload`. The payload is a JSON command, or empty in the entry that opens an epoch.
+An entry is encoded as a *frame*, which is the same on disk and on the network: `length u32 | crc32 u32 | body`.
+The body is `index u64 | epoch u64 | payload`. The payload is a JSON command, or empty in an epoch's first entry.
 """
 
 import struct
@@ -30,7 +29,7 @@ class LogEnd:
 
 
 class Log:
-    """The entries from `base + 1` to `last`. Earlier entries are in a snapshot; `history` gives their ranges."""
+    """The entries from `base + 1` to `last`. `history` gives the epoch ranges of the earlier, compacted ones."""
 
     def __init__(self, *, base: int = 0, history: Sequence[Range] = (), frames: Iterable[bytes] = ()) -> None:
         assert (history[-1][2] if history else 0) == base, "the history must end where the entries begin"
@@ -93,8 +92,7 @@ class Log:
     def common(self, ranges: Sequence[Range]) -> int:
         """Return the last index up to which a log with these `ranges` equals this log.
 
-        An epoch has one primary, and a log accepts an entry only after the right predecessor. Two entries with the
-        same index and epoch therefore have the same history (log matching, Ongaro and Ousterhout 2014).
+        Two entries with the same index and epoch are preceded by the same entries (Raft's log matching property).
         """
         mine = {epoch: stop for epoch, _, stop in self.ranges()}
         return next((min(stop, mine[epoch]) for epoch, _, stop in reversed(ranges) if epoch in mine), 0)

@@ -2,7 +2,8 @@
 
 A message is a JSON header and an optional blob, which contains log entries or a part of a snapshot. The header
 names the message's class. A *stream* is one replication session between the primary and a replica. Messages may be
-lost, duplicated or delayed, so they carry their epoch and their stream's number.
+lost, duplicated or delayed, so they carry their epoch and their stream's number. A *record* is the replicated
+metadata that lists the cluster's members and the nodes that are in sync (`rules.Record`).
 """
 
 import types
@@ -55,7 +56,7 @@ class AskVote:
 
 @readonly_keywords
 class VoteReply:
-    """The answer to `AskVote`. `current_epoch` is the voter's newest epoch. For `vouches`, see `rules`."""
+    """The answer to `AskVote`. `vouches` means that the voter's log has every entry that it ever acknowledged."""
 
     epoch: int
     trial: bool
@@ -79,7 +80,7 @@ class Heartbeat(FromPrimary):
     stream: int
     """The number of the receiver's stream, or 0."""
     echo: int
-    """The latest `clock` received from the replica when `commit` was read, or 0 if `commit` may be stale."""
+    """The latest `clock` value from the replica, or 0 if `commit` may be stale. Replicas use it to measure lag."""
     record_epoch: int
     record_seq: int
 
@@ -121,8 +122,8 @@ class Accept(FromPrimary):
 class Install(FromPrimary):
     """Offers the snapshot at `index`, because one of the two logs is compacted past the point where they diverge.
 
-    The logs agree up to `common`. Shared entries after the snapshot follow in `Rest` messages, so that the replica
-    never drops an entry that it has acknowledged, even temporarily.
+    The logs agree up to `common`. Any entries between `index` and `common` follow in `Rest` messages. The replica
+    installs them together with the snapshot, so that it never drops an acknowledged entry, even temporarily.
     """
 
     stream: int
@@ -180,7 +181,7 @@ class Appended(ToPrimary):
 
 @readonly_keywords
 class Propose(FromPrimary):
-    """Asks a member to store a protection record durably."""
+    """Asks a member to store a new version of the record durably."""
 
     record: dict[str, Any]
 
@@ -230,8 +231,6 @@ Message = (
 
 
 class _Layout:
-    """The field names and types of one class of message, computed once."""
-
     def __init__(self, cls: type[Any]) -> None:
         hints = get_type_hints(cls)
         self.cls = cls

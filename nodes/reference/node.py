@@ -1,11 +1,10 @@
 """One member of the cluster as a state machine: events arrive as method calls, and `drain` returns effects.
 
-The node does no I/O and has no global state. It reads a clock only when an operator promotes it. The caller passes
-each event with the monotonic time in nanoseconds. After a batch of events, the caller calls `drain` once and
-carries out the effects in order. Concurrent requests thus share one write, one flush and one message.
+The node does no I/O itself. Instead it returns *effects*, which are requests for I/O. The caller passes each event
+with the monotonic time in nanoseconds. After a batch of events, the caller calls `drain` once and carries out the
+effects in order. Concurrent requests thus share one write, one flush and one message.
 
-The node routes each event to its current role: `Primary`, `Replica`, `Candidate` or `Stopping`. Roles request
-changes of role, and the node applies them.
+The node routes each event to its current role: `Primary`, `Replica`, `Candidate` or `Stopping`.
 """
 
 import random
@@ -101,8 +100,6 @@ class Node:
             case BecomePrimary():
                 self.role = Primary(core, change, now)
 
-    # Events from the network
-
     def connected(self, peer: str, hello: ms.Hello, now: int) -> None:
         """Handle a new connection to `peer`."""
         self.core.connected[peer] = hello
@@ -145,7 +142,8 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
-                    # Without leases, voters accept any log from a restarted primary, so the log must be durable.
+                    # With manual failover, voters re-elect the last epoch's owner without comparing logs. This
+                    # node is about to become that owner, so its log must survive a restart.
                     if not self.core.settings.leased:
                         self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)
@@ -184,8 +182,6 @@ class Node:
         if isinstance(self.role, Primary):
             self.change_role(BecomeReplica(reason=reason), now)
         self.core.save(current_epoch=epoch)
-
-    # Events from the disk
 
     def flushed_to(self, upto: int, generation: int, now: int) -> None:
         """Handle the completion of a `FlushLog`."""

@@ -57,7 +57,7 @@ class Primary(NodeRole):
         self.protection = Protection(core, self.feeds, term, self.start, now)
 
     def write(self, request: int, command: Command, now: int) -> None:
-        """Append a validated command to the log, or refuse it if it is too large. `_commit` sends the reply."""
+        """Append a validated command to the log, or refuse it if it is too large. The reply follows the commit."""
         core, payload = self._core, to_json_fast(command)
         if len(payload) > MAX_PAYLOAD:
             error = f"the operation has {len(payload)} bytes; at most {MAX_PAYLOAD} are allowed"
@@ -77,7 +77,7 @@ class Primary(NodeRole):
         core.led_ns = now
 
     def end_handover(self, now: int) -> RoleChange | None:
-        """Finish a handover that is ready, or abandon one that has timed out."""
+        """Step down if a switchover or shutdown is ready. Stop waiting for the replicas if it has timed out."""
         if (handover := self.handover) is None:
             return None
         why_not = handover.obstacle(self.protection.confirmed())
@@ -85,8 +85,6 @@ class Primary(NodeRole):
             return None
         self.handover = None
         return handover.give_up(why_not) if why_not else handover.finish(self.epoch)
-
-    # The lease
 
     def lease_until(self, now: int) -> int:
         """Return the time before which no other node can be elected, or 0 if failover is manual."""
@@ -107,8 +105,6 @@ class Primary(NodeRole):
     def is_current(self, now: int) -> bool:
         """Return whether the commit index is certain to cover every write that any primary has acknowledged."""
         return self.holds_lease(now) and self._core.commit >= self.start
-
-    # Messages
 
     def received(self, peer: str, message: ms.ToPrimary, now: int) -> RoleChange | None:
         """Handle a message from another member."""
@@ -141,15 +137,13 @@ class Primary(NodeRole):
         self.feeds[peer].stop()
         self.feeds[peer].clock = 0  # the peer's clock restarts if its machine reboots
 
-    # Timers
-
     def wake_at(self) -> int:
         if self._core.settings.ship_every_ns:
             return min(self._heartbeat_ns, self._batch_ns)
         return self._heartbeat_ns
 
     def tick(self, now: int) -> RoleChange | None:
-        """Handle batches, heartbeats, membership and degradation. Step down if the lease is gone."""
+        """Do the periodic work, such as sending heartbeats. Step down if the lease has been lost for too long."""
         core = self._core
         if core.settings.ship_every_ns and now >= self._batch_ns:
             self._batch_end, self._batch_ns = core.log.last, now + core.settings.ship_every_ns
@@ -190,8 +184,6 @@ class Primary(NodeRole):
         self._core.send(peer, heartbeat)
         self.protection.send_record(peer)
 
-    # Acknowledgments
-
     def end_batch(self, now: int) -> None:
         core = self._core
         core.write()
@@ -214,7 +206,7 @@ class Primary(NodeRole):
     def _shippable(self, peer: str) -> int:
         """Return the index of the last entry that may be sent to `peer` now.
 
-        A node with a new disk is exempt from batching, because it must catch up before it can join.
+        Asynchronous replicas may get entries only at intervals, unless they have a new disk and must catch up.
         """
         settings = self._core.settings
         if (
@@ -240,7 +232,7 @@ class Primary(NodeRole):
             core.reply(write.request, write.answer(core.name, self.epoch, degraded=write.index > full), until)
 
     def _apply(self, upto: int, now: int) -> None:
-        pending = self._pending  # their indexes are consecutive, and end at the end of the log
+        pending = self._pending  # the pending writes have consecutive log indexes
         for index, result in self._core.apply(upto, now).items():
             if pending and index >= pending[0].index:
                 pending[index - pending[0].index].result = result
@@ -248,7 +240,7 @@ class Primary(NodeRole):
 
 def _open_epoch(core: NodeCore, term: BecomePrimary, now: int) -> int:
     """Make the log and the new epoch durable, append the epoch's first entry, and return its index."""
-    core.flush_now(now)  # inherited entries may be on no other disk, and later elections rely on this log
+    core.flush_now(now)  # this node may have the only copy of some entries from earlier epochs
     core.vouch()
     core.save(current_epoch=term.epoch)
     gave_up = term.record.gave_up

@@ -14,7 +14,7 @@ from nodes.reference.settings import MS, Mode
 from nodes.reference.wire import ProtocolError
 
 RETRY_NS = 300 * MS
-"""A replica repeats an unanswered request after this time or after one lease, whichever is longer."""
+"""A replica repeats an unanswered request after this time or after the lease duration, whichever is longer."""
 
 
 class Replica(NodeRole):
@@ -32,14 +32,12 @@ class Replica(NodeRole):
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
         self._stream: _Stream | None = None
         self._vouch_at: int | None = None
-        """The first up-to-date commit index from this primary. Flushing up to it sets `vouches` (see `rules`)."""
+        """The primary's first up-to-date commit index. A log flushed that far has every acknowledged entry."""
         self._lazy_flush = core.settings.mode is Mode.SEMI_SYNC_MEMORY
         self._flush_ns = now + core.settings.flush_every_ns
         self._election_ns = max(now, core.heard_ns) + self._random_timeout_ns()
         if waits_for:
             core.report("waiting", now, epoch=self.epoch, reason=waits_for)
-
-    # Timers
 
     def wake_at(self) -> int:
         core, due = self._core, self._election_ns
@@ -70,8 +68,6 @@ class Replica(NodeRole):
     def _random_timeout_ns(self) -> int:
         least_ns = self._core.settings.election_ns
         return least_ns + self._core.rng.randrange(least_ns // 2)
-
-    # Messages
 
     def received(self, peer: str, message: ms.FromPrimary, blob: bytes, now: int) -> None:
         """Handle a message from the primary, `peer`."""
@@ -187,7 +183,7 @@ class _Stream:
         core.send(primary, follow)
 
     def acknowledge(self, flushed: int, written: int, now: int, *, memory: bool) -> None:
-        """Send the replica's progress if it has changed. Progress in the page cache counts only with `memory`."""
+        """Send the replica's progress if it has changed. A change of `written` counts only if `memory` is set."""
         if flushed != self._acknowledged[0] or (memory and written != self._acknowledged[1]):
             self._acknowledged = (flushed, written)
             ack = ms.Appended(

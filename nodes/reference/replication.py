@@ -1,11 +1,11 @@
 """The primary's side of replication: sends the log to replicas, and tracks which replicas count as copies.
 
-`LogSender` sends entries and snapshots. `Protection` maintains the protection record (`rules.Record`), which lists
-the members and the nodes that are in sync. It also decides when to *degrade*, that is, to acknowledge writes with
-fewer copies than the mode requires.
+`LogSender` sends entries and snapshots. Its replication session with one replica is called a *stream*.
+`Protection` maintains the protection record (`rules.Record`), which lists the members and the nodes that are in
+sync. It also decides when to *degrade*, that is, to acknowledge writes with fewer copies than the mode requires.
 
 The primary proposes each change of the record to all members, which store it durably. The record is *stable* once
-`Record.need` members have it, because every election then includes one of them. The primary does not acknowledge a
+a quorum has it, because every election then includes a member that knows it. The primary does not acknowledge a
 write that relies on a change until the change is stable.
 """
 
@@ -99,7 +99,7 @@ class LogSender:
             core.snapshots.wanted = True  # the replica asks again soon
 
     def send_entries(self, peer: str, upto: int, *, current: bool) -> None:
-        """Send the entries up to `upto`, as far as the window allows. For `current`, see `Primary.is_current`."""
+        """Send the entries up to `upto`, subject to flow control. `current` means the commit index is current."""
         core, feed = self.core, self.feeds[peer]
         limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
         if feed.sent < core.log.base:  # the next entry is compacted away, so the replica needs the snapshot
@@ -161,8 +161,6 @@ class Protection:
         self.record = replace(term.record, epoch=term.epoch, seq=0)
         self.propose(now)
 
-    # The record
-
     @property
     def stable(self) -> bool:
         """Whether every election will see the current record."""
@@ -209,10 +207,7 @@ class Protection:
             self.propose(now, joining=None, need=majority(len(self.record.members)))
 
     def admit(self, now: int) -> None:
-        """Admit one node that has a new disk and has caught up.
-
-        If a node loses its disk again while it is joining, it can be admitted with the replacement disk.
-        """
+        """Add one node to the members, if it has a new disk and has caught up."""
         if not self.stable:
             return
         core, record = self._core, self.record
@@ -223,8 +218,6 @@ class Protection:
             if caught_up or peer not in core.settings.data:
                 self.propose(now, members={**record.members, peer: feed.identity}, joining=peer)
                 return
-
-    # Copies
 
     def confirmed(self) -> dict[str, int]:
         """Return the last index that each replica has confirmed. Only disks in the protection record count."""
@@ -252,7 +245,7 @@ class Protection:
         return max(full, degraded_index(in_sync, core.name, core.flushed, confirmed))
 
     def degrade_or_restore(self, overdue: int | None, now: int) -> None:
-        """Enter degraded mode if an entry is `overdue`, or leave it if the replicas have caught up."""
+        """Degrade if the entry at index `overdue` has waited too long. Stop once the replicas have caught up."""
         core = self._core
         if not core.settings.degrade_after_ns:
             return

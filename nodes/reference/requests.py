@@ -16,7 +16,7 @@ from nodes.reference.state import command_error
 from nodes.reference.switchover import Handover
 
 YEAR_2000_NS = 946_684_800 * 1_000_000_000
-"""Midnight of 1 January 2000, UTC. The epochs of manual promotions count from here."""
+"""Midnight of 1 January 2000, UTC. A manual promotion derives its epoch from the time since then."""
 
 
 class _Refusal(Exception):
@@ -28,7 +28,7 @@ class _Refusal(Exception):
 
 
 def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now: int) -> RoleChange | None:
-    """Serve a request. If it needs a change of role, return the change and leave the answer to the node."""
+    """Serve a request. If it requires a change of role, return the change; the caller must then reply."""
     try:
         match body.get("op"):
             case "get":
@@ -174,9 +174,9 @@ def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
 
 
 def _operator_epoch(core: NodeCore) -> int:
-    """Return the epoch for a promotion without an election. Its round is the wall-clock time in milliseconds.
+    """Return the epoch for a promotion without an election, derived from the wall clock.
 
-    A node that has lost its disk does not know which epochs it has used, and its peers may be unreachable. If the
-    node reused an epoch, replicas would confuse the old entries with the new. A lower epoch would be rejected.
+    Incrementing the last known epoch would be unsafe, because a node that has lost its disk has forgotten which
+    epochs it used. If the node reused an epoch, replicas would confuse the old entries with the new ones.
     """
     return core.settings.epoch_after(core.highest_epoch, least=(core.wall_ns() - YEAR_2000_NS) // MS)

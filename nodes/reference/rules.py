@@ -9,8 +9,10 @@ unless the mode is `async` or the nodes with the write have lost their disks. Th
 In `semi_sync_memory`, a power cut can destroy entries that a replica acknowledged from its page cache. Each node
 therefore has a flag, `vouches`, which is true while its log is known to contain every entry that the node has
 acknowledged. The flag survives a kill, but a power cut clears it. It is set again once the node has flushed up to
-a commit index received from a current primary. An election counts only the logs with this flag, and the last
-primary's log, because a primary flushes every entry that it inherits or acknowledges.
+a commit index received from a current primary. An election trusts only the logs with this flag. It also trusts the
+last primary's log, because a primary flushes every entry before acknowledging it.
+
+A primary is *degraded* while it acknowledges writes with fewer copies than its mode requires.
 """
 
 from collections.abc import Mapping
@@ -28,13 +30,13 @@ class Record:
     members: Mapping[str, str]
     """The identity of each member's disk. A disk that is not listed has no vote and does not count as a copy."""
     in_sync: tuple[str, ...] | None = None
-    """While the primary is degraded, the nodes that have every acknowledged write. One of them must vote."""
+    """While degraded, the nodes that have every acknowledged write. An election needs a vote from one of them."""
     joining: str | None = None
     """The member that was just admitted with a new disk. It may vote once a later record clears this field."""
     need: int
     """The quorum for elections and for storing this record: a majority, not counting a joining new member."""
     gave_up: tuple[int, str] | None = None
-    """The last epoch that began without waiting for the previous primary, and the name of that primary."""
+    """The last epoch whose election stopped waiting for the previous primary's vote, and that primary's name."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -90,11 +92,9 @@ def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: 
     """Return why an election is not won yet, or None if it is. `granted` includes the candidate's own vote.
 
     Every election needs a majority of the members. The semi-sync modes also need votes from all but `k` data
-    nodes. `sync` and `hybrid` need a vote from the sync set. If the primary was degraded, a node that was in sync
-    must vote.
-
-    In `semi_sync_memory`, those votes must have `vouches` set, or the last primary must vote. If the candidate has
-    stopped waiting for the last primary (`gave_up`), the votes of all other nodes are sufficient.
+    nodes. In `semi_sync_memory`, those voters must have `vouches` set, unless the last primary votes. If the
+    candidate has stopped waiting for that primary (`gave_up`), the votes of all other nodes are sufficient.
+    `sync` and `hybrid` need a vote from a synchronous node.
     """
     record = newest_record(granted)
     if record is None:

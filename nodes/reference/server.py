@@ -1,8 +1,7 @@
 """Runs a node of the reference store as a server, by connecting its state machine to sockets, timers and a disk.
 
-The server passes all events of one event loop iteration to the node, and then performs the node's effects in
-order. Messages and replies are sent last, after the node events and disk writes that they depend on. `run_node`
-covers the whole life of the process: it recovers from the disk, serves requests, and logs why the node stopped.
+The server passes all inputs of one event loop iteration to the node. It then performs the I/O that the node
+requests (its *effects*) in order. Messages and replies are sent last, after the disk writes that they depend on.
 """
 
 import asyncio
@@ -70,10 +69,8 @@ class Server:
             self._host.close()
             self._storage.close()
 
-    # Events from outside
-
     def wake(self) -> None:
-        """Schedule `Node.drain` for the next iteration of the event loop."""
+        """Schedule the node's pending effects for the next iteration of the event loop."""
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._drain)
@@ -104,7 +101,7 @@ class Server:
     def _dispatch(
         self, handler: Callable[..., None], *args: Any, passes: tuple[type[Exception], ...] = ()
     ) -> None:
-        """Call a handler and schedule a drain. An exception stops the node, unless its type is in `passes`."""
+        """Call a handler and then `wake`. An exception stops the node, unless its type is in `passes`."""
         if self._stopped:
             return
         try:
@@ -114,8 +111,6 @@ class Server:
         except Exception as error:  # the node may be left half updated
             self._fail(error)
         self.wake()
-
-    # Effects
 
     def _drain(self) -> None:
         self._scheduled = False

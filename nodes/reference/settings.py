@@ -12,7 +12,7 @@ MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
 ROUND = 100
-"""An epoch is `round * ROUND + the primary's position among the members`, so no two nodes share an epoch."""
+"""An epoch is `round * ROUND + n`, where n is its primary's member number. Two nodes thus never share an epoch."""
 
 
 class Mode(enum.StrEnum):
@@ -43,7 +43,7 @@ class Failover(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """One member of the cluster. A witness votes and keeps the protection record, but has no log."""
+    """One member of the cluster. A witness votes in elections, but has no log."""
 
     name: str
     host: str
@@ -55,8 +55,8 @@ class Member:
 class NodeSettings:
     """The configuration of one node. Only `name` differs between the nodes of a cluster.
 
-    `sync_set` lists the nodes that must have each write: by default, all data nodes in `sync` and the first two in
-    `hybrid`. `NUMBERS` describes the numeric fields.
+    `sync_set` lists the nodes that must have each write. It defaults to all data nodes in the mode `sync`, and to
+    the first two in `hybrid`. `NUMBERS` describes the numeric fields.
     """
 
     name: str
@@ -261,7 +261,6 @@ def default_of(name: str) -> int:
 
 
 def _field_of(name: str) -> tuple[str, int]:
-    """Return the `NodeSettings` field for a numeric option, and the factor that converts the option's unit."""
     return name.replace("_ms", "_ns").replace("_kb", "_bytes"), {"_ms": MS, "_kb": 1024}.get(name[-3:], 1)
 
 

@@ -43,7 +43,7 @@ class KeyValueState:
         return _plain(self.values.get(key))
 
     def apply(self, command: Command) -> CommandResult:
-        """Apply a command. A repeated `session` and `seq` changes nothing and returns the first result."""
+        """Apply a command. A retry, which has the same `session` and `seq`, only returns the original result."""
         session = command.get("session")
         if session is None:
             return self._perform(command)
@@ -130,10 +130,8 @@ class KeyValueState:
             self._copied.add(key)
         return value
 
-    # Snapshots
-
     def freeze(self) -> Iterator[list[Any]]:
-        """Return the current state as lazy rows for `load`. Until `thaw`, values are copied on write."""
+        """Return an iterator over the rows of a snapshot. Until `thaw`, later commands use copy-on-write."""
         self._copied = set()
         return _rows(dict(self.values), dict(self._sessions))
 

@@ -1,14 +1,14 @@
 """Manages a node's data directory: crash recovery, the metadata file and snapshot files.
 
-- `meta`: the disk's identity, the current epoch and the protection record.
+- `meta`: the disk's identity, the current epoch and the cluster's membership (`rules.Record`).
 - `flushed`: a lower bound on the last durable index of the log.
 - `snapshot`: the key-value state up to some entry.
 - `log/`: the later entries, in segments (see `wal`).
 - `cut/`: entries that were truncated because they diverged from a later primary's log, kept for inspection.
 - `snapshot.to-go-with-N`: a snapshot that is being installed. It takes effect as soon as log segment N exists.
 
-`meta` has two preallocated slots with the same content. The node flushes one slot before it writes the other, so
-the content survives a torn write or damage to either slot, and the node can store a vote even on a full disk.
+`meta` has two slots with the same content. The node flushes one slot before it writes the other, so the content
+survives a torn write or damage to either slot. The slots are preallocated, so a vote can be stored on a full disk.
 
 A snapshot consists of a header, batches of rows and a row count, each stored as JSON with a length and a checksum.
 It is written under a temporary name, flushed and then renamed, so a crash never leaves a partial snapshot.
@@ -88,8 +88,6 @@ class Storage:
         except BadSnapshotError as error:
             raise CorruptDiskError(str(error)) from error
 
-    # Snapshots
-
     def begin_snapshot(self, index: int, history: Sequence[Range]) -> None:
         """Start a snapshot, and drop any unfinished one."""
         self.abandon_snapshot()
@@ -136,7 +134,7 @@ class Storage:
             self._files.write(descriptor, data, offset)
 
     def install(self, index: int, frames: Sequence[bytes]) -> tuple[KeyValueState, list[Range]]:
-        """Make the received snapshot current and restart the log after it with `frames`, durably and atomically.
+        """Durably and atomically make the received snapshot current, and start a new log that contains `frames`.
 
         A crash leaves either the old snapshot and log or the new ones. Raises BadSnapshotError if the file is
         not the snapshot at `index`, and OSError if the disk is full. In both cases, nothing has changed. Any later
@@ -292,7 +290,7 @@ class SnapshotWriter:
 
 
 def read(path: Path, state: KeyValueState, *, files: Files) -> tuple[int, list[Range]]:
-    """Load a snapshot into an empty state, and return its index and the log's ranges. Raises BadSnapshotError."""
+    """Load a snapshot into an empty state. Return its last index and epoch ranges, or raise BadSnapshotError."""
     chunks = _chunks(path.name, read_whole(files, path))
     head = next(chunks, None)
     if not isinstance(head, dict) or "history" not in head:

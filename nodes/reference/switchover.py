@@ -14,7 +14,7 @@ SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
 
 class Handover:
-    """The period in which a primary waits to step down. `successor` and `request` are set only in a switchover."""
+    """The period in which a primary waits to step down. Only a switchover has a `successor` and a `request`."""
 
     def __init__(self, core: NodeCore, now: int, successor: str | None = None, request: int = 0) -> None:
         self._core = core
@@ -40,7 +40,7 @@ class Handover:
         return lacks and f"an election {lacks}"
 
     def finish(self, epoch: int) -> BecomeReplica:
-        """Tell the successor to take over. The primary of `epoch` must step down in the same batch."""
+        """Tell the successor to take over. The caller must apply the returned role change immediately."""
         if self._successor is None:
             return SHUTS_DOWN
         self._core.send(self._successor, ms.TakeOver(epoch=epoch))

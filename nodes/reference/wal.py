@@ -4,7 +4,7 @@ Segments are preallocated, so a full disk never interrupts a write and zeros ind
 segment has a header (a magic number and the index of its first entry) followed by frames (see `log`). A frame with
 index 0 is a control record, called a *mark*. Its epoch field contains its type, and its payload is an index n:
 
-- FLUSHED precedes each write, and records that the entries up to n were durable at that time.
+- FLUSHED precedes each write to the segment, and records that the entries up to n were durable at that time.
 - CUT records that the log was truncated after entry n. The mark is written twice, and flushed each time.
 - BASE begins a segment, and records that a snapshot of the entries up to n replaces all older segments.
 
@@ -162,7 +162,7 @@ class Wal:
         self.spare = SpareSegment(directory / "spare", files, segment_bytes)
         self._offset = 0
         self.base_number: int | None = None
-        """The number of the last recovered segment that was created by `reset`, or None."""
+        """The number of the newest segment that began with a BASE mark at recovery, or None."""
         self.found = self._recover()
         self._flushed = self.found.last
 
@@ -194,10 +194,9 @@ class Wal:
 
     @property
     def descriptor(self) -> int:
-        """The file to `fdatasync` to make all writes so far durable. It stays open until `synced` is called.
+        """The descriptor on which a background thread calls `fdatasync`. It stays open until `synced` is called.
 
-        If the flush fails, the content of the disk is unknown, and the node must stop. This is a second descriptor
-        for the segment, because Linux reports a write error only once per open file. With a shared descriptor, a
+        Linux reports a write error only once per open file, so the segment is opened twice. With one descriptor, a
         background flush could consume the error, and this class's own flush would then wrongly succeed.
         """
         return self._background
@@ -225,7 +224,7 @@ class Wal:
                 raise
 
     def truncate(self, after: int, frames: tuple[bytes, ...]) -> None:
-        """Durably remove the entries after `after`, and keep their `frames` in `cut/`."""
+        """Durably remove the entries after index `after`, and save their `frames` in the directory `cut/`."""
         self._keep_aside(frames)
         self._lower_hint(after)
         if self._offset + 2 * MARK_BYTES > self._size:
@@ -242,9 +241,9 @@ class Wal:
         return int(self._segments[-1][0].stem) + 1
 
     def reset(self, base: int, frames: Sequence[bytes] = ()) -> None:
-        """Restart the log after the snapshot at `base`, with `frames`. Call `prepare_reset` first.
+        """Start a new log with `frames`, which follow the snapshot at index `base`. Call `prepare_reset` first.
 
-        The new log replaces the old one atomically when its segment is renamed. The old segments move to `cut/`.
+        The new log replaces the old one atomically. The old segments move to the directory `cut/`.
         """
         old = list(self._segments)
         self._lower_hint(base + len(frames))
@@ -287,7 +286,6 @@ class Wal:
         self._files.sync_directory(directory)
 
     def _rotate(self, next_index: int, *, first: bytes = b"") -> None:
-        """Flush the current segment and continue in a new one."""
         self._files.sync_data(self._current)
         self._begin(next_index, number=self.next_number, first=first)
 
@@ -324,8 +322,8 @@ class Wal:
         found = read_segments(files, paths, flushed=VALUE.unpack(hint)[0] if len(hint) == VALUE.size else 0)
         self._segments, self._offset = found.segments, found.end_offset
         self._open(paths[-1])
-        # Erase the torn tail. Rewrite the rest too: after a failed flush, the page cache may show bytes that
-        # never reach the disk.
+        # Erase the torn tail. Also rewrite the intact part, because after a failed flush the page cache may
+        # contain bytes that never reach the disk.
         intact = files.read(self._current, self._offset, 0)
         files.write(self._current, intact + bytes(found.torn_bytes), 0)
         files.sync(self._current)

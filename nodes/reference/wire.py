@@ -3,9 +3,8 @@
 A frame is `size u32 | header size u32 | header | blob`. `size` counts the bytes after it, and the header is a JSON
 object. A client's request has an `id`, which the answer repeats.
 
-For short texts, `json.dumps` and `json.loads` spend most of their time on setup, so this module reuses one encoder
-and one decoder. It uses msgspec if it is installed, and falls back to `json` wherever the two would give different
-results, apart from the spelling of exponents. NaN and infinity are rejected when encoding and when decoding.
+For speed, this module reuses one JSON encoder and one decoder, and uses msgspec if it is installed. It falls back
+to `json` for values that msgspec treats differently. NaN and infinity are rejected in both directions.
 """
 
 import json
@@ -113,7 +112,7 @@ def to_json(value: Any) -> bytes:
 
 
 def to_json_fast(value: Any) -> bytes:
-    """Encode like `to_json`, but faster. Only for plain JSON values: msgspec would accept bytes and dates too."""
+    """Encode like `to_json`, but faster. The caller must pass only JSON values, because types are not checked."""
     if _fast_encode is not None:
         try:
             data = _fast_encode(value)

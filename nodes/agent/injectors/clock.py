@@ -1,6 +1,6 @@
 """Makes the host's clocks jump or drift, and restores them afterwards.
 
-The original state is saved in a file before the first change, so that cleanup can restore it even if the agent was
+The original state is saved in a file before the first change, so that it can be restored even if this process is
 killed. The state is measured against CLOCK_MONOTONIC_RAW, which no adjustment affects. Time services such as ntpd
 are paused until the clocks are restored.
 """

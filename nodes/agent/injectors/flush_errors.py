@@ -18,10 +18,10 @@ _POLL_S = 0.01
 
 
 class FlushErrorWatch:
-    """Loads the device-mapper table `healthy` as soon as a flush has failed.
+    """Ends an injected flush error after the first failed flush, by loading the device-mapper table `healthy`.
 
     Create the watch before injecting the fault, and start it afterwards. The constructor flushes the disk, so that
-    the fault affects a new write of the system under test.
+    the fault affects a new write of the system under test rather than older cached data.
     """
 
     def __init__(self, healthy: str, directory: str) -> None:
@@ -64,7 +64,7 @@ _COUNT = re.compile(r"common_pid:\s*(\d+).*hitcount:\s*(\d+)")
 
 
 def begin(error: int) -> None:
-    """Start to count an error, from zero."""
+    """Start counting the system calls that fail with the errno `error`."""
     if not _TRACING.is_dir():
         call("mount", "-t", "tracefs", "tracefs", "/sys/kernel/tracing")
     for each in CALLS[error]:

@@ -1,7 +1,7 @@
 """A disk that supports faults: ext4 on a device-mapper device, which is stacked on a block device.
 
 A fault is injected by replacing the device-mapper table. A power cut ends all faults. Afterwards the disk contains
-the flushed data, except for writes whose flushes the fault `lying flush` only pretended to perform.
+the flushed data. The exception is the fault `lying flush`, under which flushes succeed but make nothing durable.
 """
 
 import asyncio
@@ -32,11 +32,11 @@ LOOP = "loop"
 _MERGE_S = 60.0
 
 SHARED = frozenset({"slow", "full"})
-"""The faults that may overlap with themselves. Different faults may not, because one heal could end both."""
+"""The faults that may be injected again while they are active. No other overlap of faults is allowed."""
 
 
 class ActiveFault(NamedTuple):
-    """An active fault. `before` is the value of its counter at the start."""
+    """An active fault. `before` is the initial value of the kernel counter that measures the fault's effect."""
 
     fault: str
     amount: int
@@ -45,7 +45,7 @@ class ActiveFault(NamedTuple):
 
 
 class MappedDisk:
-    """A `DataDisk` and `StallingDisk` on `device`, mounted on `directory/disk`. Only `LOOP` uses `size_mb`."""
+    """A `DataDisk` on `device`, mounted on `directory/disk`. `size_mb` applies only if `device` is `LOOP`."""
 
     def __init__(self, directory: Path, device: str, size_mb: int) -> None:
         self.directory = directory / "disk"
@@ -74,7 +74,7 @@ class MappedDisk:
             return None  # another fault is using the device-mapper table
         writes = not mapper.needs_flushes(str(mapper.PATH))
         if not self._stalling:
-            delay_ms = 2000 * LONGEST_STALL_S  # twice as long, because this host's clock may run fast
+            delay_ms = 2000 * LONGEST_STALL_S  # twice the limit, because this host's clock may run fast
             mapper.exchange(mapper.stalling(self._device, self._sectors, delay_ms, writes=writes))
             self._stalling = True
         return (
@@ -115,7 +115,7 @@ class MappedDisk:
         mapper.remove()
 
     def break_disk(self, root: Path, key: str, fault: str, amount: int) -> None:
-        """Start a fault; raises NodeError. `root` is the root directory of the running machine."""
+        """Inject a fault under the name `key`. `root` is the machine's root directory. Raises NodeError."""
         if others := self._faults() - ({fault} & SHARED):
             raise NodeError(f"a disk with the fault {min(others)!r} cannot have {fault!r} at the same time")
         directory = f"{root}{self.directory}"
@@ -140,7 +140,7 @@ class MappedDisk:
             active.watch.start()
 
     def heal_disk(self, root: Path, key: str) -> bool:
-        """End the fault of a key, and return whether no other key keeps it active. Idempotent."""
+        """End the injection `key`. Return False if another injection keeps the same fault active. Idempotent."""
         active = self._active.pop(key, None)
         if active is None:
             return True
@@ -156,14 +156,14 @@ class MappedDisk:
         return alone
 
     def effect_counts(self) -> dict[str, int]:
-        """Return how often each fault has had an effect. Probes do not count."""
+        """Return how often each fault has had an effect. The I/O of `probe` does not count."""
         counts = Counter(self._effect_counts)
         for active in self._active.values():
             counts[active.fault] += self._count(active)
         return dict(counts)
 
     def probe(self, root: Path) -> dict[str, Any]:
-        """Return the fields of a `DiskProbe`. While a flush error is pending, the disk is not accessed."""
+        """Test the disk with a write and a flush. The test is skipped while the fault `flush error` is active."""
         faults = self._faults()
         durable = "lying flush" not in faults
         if "flush error" in faults:
@@ -186,7 +186,6 @@ class MappedDisk:
         self._cache.forget(self._sectors)
 
     def _apply(self, directory: str) -> None:
-        """Load the table and size the filler file for the active faults."""
         faults = self._faults()
         slow_ns = sum(self._amounts("slow"))
         if "flush error" in faults:
@@ -224,7 +223,6 @@ class MappedDisk:
         self._memory.forget()
 
     def _count(self, active: ActiveFault) -> int:
-        """Return how often an active fault has had an effect."""
         match active.fault:
             case "lying flush":
                 return max(0, _snapshot_sectors() - active.before)
@@ -251,7 +249,7 @@ def check() -> str:
 
 
 def unblock() -> None:
-    """Make all I/O on a killed agent's disk fail, because a process in a stalled flush cannot be killed.
+    """Fail all I/O on a disk left by a crashed run, because a process in a stalled flush cannot be killed.
 
     Only a device with a `delay` target is changed. Any other device with this name may belong to the host.
     """
@@ -260,7 +258,7 @@ def unblock() -> None:
 
 
 def clear() -> None:
-    """Remove the devices of a killed agent. They must not be open. Idempotent."""
+    """Remove the devices that a crashed run left behind. They must not be open. Idempotent."""
     mapper.remove()
     mapper.remove(write_cache.BASE)
     for device in mapper.leftovers():
@@ -268,7 +266,7 @@ def clear() -> None:
 
 
 def leftovers() -> list[str]:
-    """Return the devices of Acked that still exist."""
+    """Return the devices created by Acked that still exist."""
     mapped = [mapper.PATH, mapper.path_of(write_cache.BASE)]
     return [str(path) for path in (*mapped, *mapper.leftovers()) if path.exists()]
 
@@ -299,5 +297,4 @@ def _snapshot_sectors() -> int:
 
 
 def _threads() -> set[int]:
-    """Return the kernel's ids of the agent's threads."""
     return {thread.native_id for thread in threading.enumerate() if thread.native_id is not None}

@@ -1,8 +1,7 @@
 """Builds device-mapper tables for disk faults, and loads them while the file system stays mounted.
 
 A table has one line for each range: `start length target arguments…`, in sectors of 512 bytes. The targets are
-described in the kernel's Documentation/admin-guide/device-mapper. Some tables divert writes to a `MemoryDevice`,
-so that a power cut can discard them.
+described in the kernel's Documentation/admin-guide/device-mapper.
 """
 
 import os
@@ -41,23 +40,20 @@ def linear(device: str, sectors: int) -> str:
 def slow(device: str, sectors: int, spared: Range, delay_ms: int) -> str:
     """Return a table that delays all writes outside the range `spared`.
 
-    An fsync waits for its writes, and a power cut during the delay discards them. The device's own cache flush is
-    not delayed, because the writes would survive a power cut during such a delay.
+    An fsync is slow because it waits for these writes. Delaying the device's cache flush instead would not work,
+    because the data would already be on the device and would survive a power cut during the delay.
     """
     target = f"delay {device} {{start}} 0 {device} {{start}} {delay_ms} {device} {{start}} 0"
     return _around(device, sectors, spared, target)
 
 
 def stalling(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
-    """Return a table that stalls all flushes, and with `writes` also all writes, until another table is loaded."""
+    """Return a table that delays all flushes by `delay_ms`. If `writes` is true, it delays all writes too."""
     return f"0 {sectors} delay {device} 0 0 {device} 0 {delay_ms if writes else 0} {device} 0 {delay_ms}\n"
 
 
 def failing(device: str, sectors: int, spared: Range) -> str:
-    """Return a table that fails all writes outside the spared range.
-
-    The dm-flakey target is up for 0 s and down for 1 s, which means that it is always down.
-    """
+    """Return a table that fails all writes outside the range `spared`. Its dm-flakey target is always down."""
     return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 error_writes")
 
 
@@ -82,7 +78,7 @@ def logged(device: str, sectors: int, log: str) -> str:
 
 
 def snapshot_usage(status: str) -> tuple[int, int]:
-    """Return the used and metadata sectors from a snapshot's status: `start length target used/all metadata`."""
+    """Return the numbers of used sectors and of metadata sectors, given the `dmsetup status` of a snapshot."""
     fields = status.split()
     if len(fields) < 5 or "/" not in fields[3]:
         raise RuntimeError(f"the snapshot device for unflushed writes has failed: {status.strip()}")
@@ -110,7 +106,7 @@ def create(table: str, name: str = NAME) -> None:
 
 
 def has(target: str) -> bool:
-    """Return whether the kernel has a target or can load it."""
+    """Return whether the kernel has a device-mapper target or can load it."""
     try:
         call("modprobe", "--dry-run", f"dm-{target}")
     except (FileNotFoundError, RuntimeError):
@@ -156,10 +152,7 @@ def _attribute(device: str, name: str) -> str:
 
 
 def journal(device: str) -> Range:
-    """Return the sectors of an ext4 journal, which mkfs allocates in one extent.
-
-    debugfs lists extents as `level entries logical physical length`.
-    """
+    """Return the sectors of an ext4 journal, which mkfs allocates in one extent."""
     block_sectors = int(_field(call("dumpe2fs", "-h", device).splitlines(), "Block size:")) // SECTOR
     leaves = [line.split() for line in call("debugfs", "-R", "ex <8>", device).splitlines()]
     for fields in leaves:
@@ -206,6 +199,6 @@ class MemoryDevice:
 
 def leftovers() -> list[Path]:
     """Return the loop devices of all `MemoryDevice` objects that exist on the host."""
-    # Matched by file name, because the kernel forgets the directory when the agent's mounts disappear.
+    # Only the file name is compared, because the kernel forgets the directory once its tmpfs is unmounted.
     files = {Path(device): Path(file.removesuffix(" (deleted)")) for device, file in loop_devices().items()}
     return sorted(device for device, file in files.items() if file.name == _NAME)

@@ -1,10 +1,10 @@
 """Delays, drops, duplicates and throttles packets with the kernel's netem.
 
-Packets are redirected through one ifb device for each link. Incoming packets go through that device before the
-host's network stack sees them, so TCP reacts as it would to a real network. Outgoing packets are shaped only on
-links to the clients. Links cannot share a device, because since 2025 the kernel rejects a netem that duplicates
-packets if the device has another netem. The host's own interfaces keep their queues, and get only a `clsact` qdisc
-with the redirecting filters.
+A link is one direction of the traffic with one peer. Filters on the host's interfaces redirect each link's packets
+through a virtual device (ifb) with a netem queue. Incoming packets are shaped before the network stack sees them,
+so TCP reacts as it would to a real network. Outgoing packets are shaped only on links to the clients.
+
+Each link has its own device, because newer kernels reject a duplicating netem on a device with another netem.
 """
 
 import ipaddress
@@ -19,7 +19,6 @@ from typing import Any
 from nodes.agent.linux.programs import call
 
 _PREFIX = "acked-way"
-"""The ifb devices have this name, followed by a number."""
 _FIRST_FILTER = 1000
 """The priority of the first redirecting filter. Lower numbers are for filters that exempt SSH connections."""
 _LIMIT = 10_000
@@ -66,7 +65,6 @@ def tc_batch(
 
 
 def _spare(nic: str, spared_paths: Iterable[tuple[str, int]]) -> Iterator[str]:
-    """Yield the filters that exempt the harness's own connections."""
     sides = (("ingress", "src", "dport"), ("egress", "dst", "sport"))
     spared = itertools.product(sorted(spared_paths), sides)
     for prio, ((address, port), (hook, far, near)) in enumerate(spared, start=1):
@@ -80,7 +78,6 @@ def _spare(nic: str, spared_paths: Iterable[tuple[str, int]]) -> Iterator[str]:
 
 
 def _redirect(nic: str, links: Iterable[ShapedLink]) -> Iterator[str]:
-    """Yield the filters that send the packets of each link through its queue."""
     for prio, number, inward, peer in _filters(links):
         hook, side = ("ingress", "src") if inward else ("egress", "dst")
         version, protocol, bits = _family(peer)
@@ -197,7 +194,6 @@ def _devices() -> list[str]:
 
 
 def _redirected() -> list[str]:
-    """Return the interfaces that have Acked's filters."""
     hooked = {
         each["dev"] for each in json.loads(call("tc", "-json", "qdisc", "show")) if each["kind"] in _HOOKS
     }

@@ -1,4 +1,4 @@
-"""Writes Acked's own files on a machine's disk: a filler file that makes the disk full, and a probe file."""
+"""Writes Acked's own files on a disk: a filler file that makes the disk full, and files that test the disk."""
 
 import errno
 import os
@@ -27,7 +27,7 @@ def fill(directory: Path, free_bytes: int | None) -> None:
     with filler.open("wb") as file:
         room = os.fstatvfs(file.fileno())
         size = room.f_bavail * room.f_frsize - free_bytes
-        # The file needs an unknown amount of metadata, so shrink it until it fits.
+        # The file's metadata needs an unknown amount of extra space, so reduce the size until the file fits.
         while size > 0:
             try:
                 os.posix_fallocate(file.fileno(), 0, size)
@@ -40,9 +40,9 @@ def fill(directory: Path, free_bytes: int | None) -> None:
 
 
 def probe(directory: Path) -> dict[str, Any]:
-    """Write, flush and remove a block of zeros. Return the fields of a `DiskProbe`, except `durable`.
+    """Write, flush and remove a small file. Return any error, whether the disk is full, and the flush time.
 
-    On a full disk, the probe overwrites the filler file instead.
+    On a full disk, this overwrites the start of the filler file instead.
     """
     error, took_ns = _write(directory / _PROBE, "wb")
     with suppress(OSError):

@@ -42,7 +42,7 @@ class VolatileCache:
         mapper.exchange(mapper.logged(str(mapper.path_of(BASE)), sectors, log))
 
     def lose(self, sectors: int) -> None:
-        """Remove the cache and keep the flushed writes. The disk must be closed."""
+        """Simulate a power cut: remove the cache, and keep only the flushed writes. The disk must be closed."""
         try:
             if mapper.status().split()[-1] == "logging_disabled":
                 raise RuntimeError("the write log ran out of memory: make the fault shorter")
@@ -96,10 +96,7 @@ def entries(log: Path) -> Iterator[LoggedWrite]:
 
 
 def replay(log: Path, disk: BlockDevice) -> None:
-    """Replay a log up to its last flush.
-
-    The disk must be in the state that it had when the log began.
-    """
+    """Replay a log up to its last flush. The disk must be in the state that it had when the log began."""
     done = list(entries(log))
     last = max((number for number, entry in enumerate(done, start=1) if entry.durable), default=0)
     for entry in done[:last]:

@@ -1,4 +1,4 @@
-"""Boots a machine in new namespaces, and starts processes on it.
+"""Boots a machine, which is a set of Linux namespaces on this host, and starts processes on it.
 
 A `Boot` represents the machine from power-on to power-off. It sends requests over a control socket to the
 machine's PID 1 (`nodes.agent.linux.init`), which starts and signals the processes.
@@ -24,7 +24,7 @@ from nodes.agent.linux import init, kernel
 from nodes.agent.linux.programs import find, last_line, search_path
 
 KILLED = -int(signal.SIGKILL)
-"""The exit status of a process that ended together with its machine."""
+"""The exit status of a process that was killed when its machine shut down."""
 
 _READY_S = 20.0
 _ANSWER_S = 20.0
@@ -34,7 +34,7 @@ _MESSAGE_BYTES = 1 << 16
 
 
 class Child(NamedTuple):
-    """A child of the machine's PID 1, with its id on the machine and its exit status (negative for a signal)."""
+    """A child of the machine's PID 1: its pid inside the machine, and its exit status (negative for a signal)."""
 
     pid: int
     status: asyncio.Future[int]
@@ -43,8 +43,8 @@ class Child(NamedTuple):
 class Boot:
     """A running machine, seen from its host.
 
-    `pid` is the host's id of the machine's PID 1, and `root` is the host's path of the machine's file system.
-    `pid_namespace` is an inode number, and `network` is a descriptor of the network namespace.
+    `pid` is the pid that the machine's PID 1 has on the host, and `root` is the host path of the machine's root.
+    `pid_namespace` is the inode of its PID namespace, and `network` is a descriptor of its network namespace.
     """
 
     def __init__(
@@ -84,18 +84,11 @@ class Boot:
             raise
 
     async def signal(self, to: int, number: int) -> None:
-        """Call kill(2) on the machine.
-
-        -1 signals every process except PID 1 atomically. The kernel locks its process list meanwhile, so no
-        process can escape by forking.
-        """
+        """Call kill(2) on the machine. If `to` is -1, every process except PID 1 is signaled atomically."""
         await self._request(next(self._ids), {"to": to, "signal": int(number)})
 
     async def end(self) -> None:
-        """Kill PID 1 and wait until every process of the machine is gone. Idempotent; raises NodeError.
-
-        Waiting for the parent of PID 1 is enough: the kernel reaps the PID 1 of a namespace last.
-        """
+        """Kill PID 1 and wait until every process of the machine is gone. Idempotent; raises NodeError."""
         self.ending = True
         if self._pidfd >= 0:
             with suppress(ProcessLookupError):
@@ -109,7 +102,7 @@ class Boot:
             raise NodeError(f"{self.name}: its processes still run {_END_S:g} s after SIGKILL") from error
 
     async def wait(self) -> None:
-        """Wait until PID 1 has exited."""
+        """Wait until PID 1 has exited, which the kernel allows only after all other processes are gone."""
         await self._unshare.wait()
         self._disconnect()
 
@@ -239,7 +232,7 @@ class OutputPipe:
         self._read_end, self.write_end = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._read_end, False)
         # A large buffer keeps a busy reader from slowing down the system under test.
-        with suppress(PermissionError):  # the user's limit is reached; a small pipe works too
+        with suppress(PermissionError):  # the user's quota of pipe memory is used up; keep the default size
             fcntl.fcntl(self.write_end, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._read_end, self._read)

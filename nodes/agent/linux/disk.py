@@ -1,4 +1,4 @@
-"""The data disk of a machine: either a real file system that can lose power, or a plain directory.
+"""The data disk of a machine (the namespaces of one node): an ext4 file system, or a plain directory.
 
 `Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
 page cache and journal, so O_DSYNC, renames and the fsync of directories behave exactly as on hardware. It needs
@@ -72,12 +72,12 @@ LONGEST_STALL_S = 300
 
 @runtime_checkable
 class StallingDisk(Protocol):
-    """A `DataDisk` that can keep flushes from finishing. A power cut ends the stall. The methods may block."""
+    """A `DataDisk` that can block its flushes until `release` or a power cut. The methods may block."""
 
     def stall(self) -> str | None:
         """Stall all flushes.
 
-        Return a sentence about any other I/O that is stalled too, or None if another fault prevents the stall.
+        Return None if another fault prevents this. Otherwise return a note about any other I/O that is stalled.
         """
 
     def release(self) -> None:
@@ -93,8 +93,8 @@ class Ext4Disk:
 
     def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
         self.directory = directory / "disk"
-        # The kernel identifies images by path, and containers that share a kernel may use the same directory name.
-        # A new image therefore gets a unique name. After a power cut of the host, the next agent reuses the image.
+        # The name is unique, because the kernel identifies images by path and containers may use the same paths.
+        # An existing image is reused, because it holds the data from before a power cut of the host.
         self.image = next(directory.glob("disk-*.img"), directory / f"disk-{uuid.uuid4().hex[:8]}.img")
         self._backing = self.image
         """The file under the loop device."""
@@ -137,14 +137,14 @@ class Ext4Disk:
 
     async def wait_until_released(self) -> None:
         deadline = time.monotonic() + RELEASE_S
-        while str(self._backing) in loop_devices().values():  # an unmount frees the device last
+        while str(self._backing) in loop_devices().values():  # the loop device is the last thing to be freed
             if time.monotonic() > deadline:
                 raise NodeError(f"{self.image} is still in use {RELEASE_S:g} s after the machine went off")
             await asyncio.sleep(0.001)
         await asyncio.to_thread(self._settle)
 
     def _settle(self) -> None:
-        """Bring the image into the state in which the power cut leaves it."""
+        """Write the unflushed sectors that were chosen to survive the power cut."""
         if self._surviving_writes:
             with self.raw() as blocks:
                 write(self._surviving_writes, blocks)
@@ -196,8 +196,8 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
 def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") -> str:
     """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
 
-    The commands also remove the `FILLER`, because a power cut ends all disk faults. If the mount fails, they print
-    one line with the error of mount(8) and the advice `fix`.
+    The commands also remove the `FILLER` file, because a power cut ends all disk faults, including a full disk. If
+    the mount fails, they print one line with the error of mount(8) and the advice `fix`.
     """
     source, target = shlex.quote(str(device)), shlex.quote(str(directory))
     return (
@@ -228,7 +228,6 @@ def why_no_ext4(directory: Path) -> str | None:
 
 
 def _dev_is_complete() -> bool:
-    """Return whether /dev is a devtmpfs, which contains all devices that the kernel creates."""
     mounts = [line.split() for line in Path("/proc/self/mounts").read_bytes().splitlines()]
     return [kind for _, target, kind, *_ in mounts if target == b"/dev"][-1:] == [b"devtmpfs"]
 
@@ -250,7 +249,7 @@ SECTOR = 512
 """The unit that a disk writes atomically, in bytes."""
 
 RECENT_S = 120.0
-"""Files that are older have no unflushed data, because the kernel writes pages back after 30 s."""
+"""Files unmodified for this long have no unflushed data, because the kernel writes pages back after 30 s."""
 
 
 class Sector(NamedTuple):

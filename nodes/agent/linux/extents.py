@@ -67,7 +67,7 @@ class BlockDevice:
 
 
 def files(directory: Path) -> list[Path]:
-    """Return all regular files of the system under test below a directory, on the directory's own file system.
+    """Return the regular files below a directory, except Acked's own files and those on other file systems.
 
     Mount points are skipped without being accessed, because a paused FUSE server would never answer.
     """
@@ -95,7 +95,7 @@ def blocks(path: Path) -> list[FileBlock]:
 
 
 def allocated(directory: Path) -> list[tuple[int, int, int]]:
-    """Return the inode, the offset on the disk and the length of each extent of `files`, written or not."""
+    """Return the inode, disk offset and length of each allocated extent of the files below `directory`."""
     found = []
     with suppress(OSError):  # the machine has lost power
         for path in files(directory):
@@ -105,7 +105,6 @@ def allocated(directory: Path) -> list[tuple[int, int, int]]:
 
 
 def _extents(file: int, without: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the file offset, disk offset and length of each extent that has none of the flags in `without`."""
     begin, over = 0, False
     while not over:
         request = bytearray(_HEAD.pack(begin, (1 << 64) - 1 - begin, 0, 0, _MAX_EXTENTS, 0))
@@ -134,9 +133,9 @@ class _Piece(NamedTuple):
 def rot(directory: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
     """Flip bits in the files below `directory`, and return how many flips are visible to readers. Blocks.
 
-    `below(n)` returns a random number below n. Every durable bit is equally likely. A flip that is not visible,
-    for example because a log was compacted meanwhile, is retried elsewhere. A result of 0 therefore means that
-    there is no durable data. Raises OSError if the files change too fast.
+    `below(n)` returns a random number below n. Every durable bit is equally likely. If a flip is not visible, for
+    example because the file was deleted meanwhile, another bit is chosen. A result of 0 therefore means that there
+    is no durable data. Raises OSError if the files change too fast.
     """
     flipped = 0
     for _ in range(_ATTEMPTS):

@@ -1,13 +1,12 @@
-"""Reads and writes the files of a machine from outside, through the root directory of its PID 1.
+"""Reads and writes the files of a machine (the namespaces of one node) from the host, through /proc/PID/root.
 
 The system under test may change these files at any time, and is not trusted. Symbolic links in a requested path
 resolve as they do on the machine, so they never lead outside the machine. Links below a requested directory are
 never followed.
 
-This module also supports servers that run as a user other than root (`harness.api.machine.UserDirectories`). Such
-a server cannot enter the agent's directory, and often not the run's directory either. The disk is therefore also
-mounted on MOUNT_POINT inside the machine. Every user can traverse that directory, but only root can list it. On a
-remote host, the directory for the system's software is mounted on SOFTWARE_POINT in the same way.
+A server that runs as a user other than root often cannot enter the parent directories of its data disk. The disk
+is therefore also mounted on MOUNT_POINT inside the machine. Every user can traverse that directory, but only root
+can list it. On a remote host, the directory with the server's software is likewise mounted on SOFTWARE_POINT.
 """
 
 import asyncio
@@ -50,7 +49,7 @@ class MachineFiles:
         await self._in_thread(_put, remote, source)
 
     async def flush(self, remote: str, *, file_system: bool) -> None:
-        """Flush a file or a directory, or with `file_system` the whole file system that contains it."""
+        """Flush a file or a directory. If `file_system` is true, flush the whole file system that contains it."""
         how = kernel.flush_file_system if file_system else os.fsync
         await self._in_thread(_flush, remote, how, doing="flushing")
 
@@ -179,7 +178,7 @@ echo new
 
 
 def why_not() -> str | None:
-    """Return why the machines of this process cannot have other users, or None."""
+    """Return why a machine cannot run processes as users other than root, or None if it can."""
     if os.geteuid() != 0 or Path("/proc/self/uid_map").read_text().split()[2] != str(2**32 - 1):
         return f"a machine without privileges has no other users: {privilege_advice()}"
     return None
@@ -193,6 +192,6 @@ def privilege_advice() -> str:
 
 
 def mount_script(directory: Path, point: str = MOUNT_POINT) -> str:
-    """Return shell commands that mount `directory` on `point`, if the machine has other users."""
+    """Return shell commands that mount `directory` on `point`. They are empty without full root privileges."""
     source = shlex.quote(str(directory))
     return "" if why_not() else f"chmod 711 {source}\nmkdir -p {point}\nmount --bind {source} {point}"

@@ -1,4 +1,4 @@
-"""Switches a machine on and off, by creating and removing its namespaces, disk mount and network connection."""
+"""Switches a machine on and off. A machine consists of Linux namespaces, a disk mount and a network connection."""
 
 import asyncio
 import os
@@ -76,7 +76,7 @@ class Hardware:
         return self.boot
 
     def pids(self) -> Collection[int]:
-        """Return the ids of the machine's processes, even while a power cut ends them."""
+        """Return the ids of the machine's processes. This also works while the machine is being switched off."""
         boot = self._boot
         return () if boot is None else procfs.live_processes(boot.pid_namespace, init=boot.pid).keys()
 
@@ -95,7 +95,7 @@ class Hardware:
     async def switch_off(self) -> None:
         """Cut the power, unless the machine is off, and wait until the kernel has released everything.
 
-        The order matters. All processes are stopped, the disk drops unflushed data, the network is disconnected,
+        The order matters. All processes are paused, the disk drops unflushed data, the network is disconnected,
         and then the processes are killed. If the network were disconnected first, the processes would have time to
         flush everything that they had received.
         """
@@ -155,9 +155,8 @@ class Hardware:
         self._on = False
         try:
             await boot.signal(-1, signal.SIGSTOP)  # in a real power cut, no process sees its disk fail
-        except (
-            NodeError
-        ):  # PID 1 has crashed or hangs, so at least keep disk errors from reaching the network
+        except NodeError:
+            # The processes could not be paused, so disconnect them before they can report disk errors to peers.
             if cable:
                 await cable.pull()
         try:

@@ -1,8 +1,7 @@
-"""PID 1 of a machine: starts processes on request, reaps orphans, and reports the exit of each child.
+"""PID 1 of a machine (the namespaces of one node): starts and signals processes, and reports their exits.
 
 It runs as `python -I -S init.py CONTROL_FD [HOSTNAME]` in new namespaces, so it imports only the standard library.
-PID 1 starts the processes itself, because a helper process outside the machine would escape a kill or a pause.
-PID 1 also sends the signals, because kill(-1) does not affect PID 1.
+Running as PID 1 lets it kill or pause the whole machine with kill(-1), which affects every process except PID 1.
 
 The control socket preserves message boundaries. Each request is one JSON object:
 
@@ -11,7 +10,7 @@ The control socket preserves message boundaries. Each request is one JSON object
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
 
 Process ids are those of the machine's PID namespace. The exception is the first message, {"init"}, which contains
-the host's id of this process. The machine shuts down when the control socket closes.
+the pid that this process has on the host. The machine shuts down when the control socket closes.
 """
 
 import json
@@ -80,7 +79,7 @@ class Init:
                 file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
                 setpgroup=0,
                 setsigmask=[],
-                # Python ignores the first two, and the harness may have been started with the others ignored.
+                # Python ignores the first two signals, and the others may be ignored by inheritance. Reset them.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
             )
         except (OSError, ValueError) as error:
@@ -98,7 +97,7 @@ class Init:
 
 def main(control_fd: int, hostname: str = "") -> None:
     """Run as PID 1 until the control socket closes."""
-    # /proc still belongs to the host.
+    # The host's /proc is still mounted, so this reads the pid that this process has on the host.
     outside = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the time to start
     if hostname:
         socket.sethostname(hostname)

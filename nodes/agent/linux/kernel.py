@@ -1,7 +1,4 @@
-"""Wrappers for Linux system calls that some builds of Python lack. Each wrapper raises OSError if the call fails.
-
-A Python build has only the functions that the C library of its build host had. conda-forge's build lacks several.
-"""
+"""Wrappers for Linux system calls that some builds of Python lack. Each raises OSError if the call fails."""
 
 import ctypes
 import errno
@@ -79,7 +76,7 @@ def is_mount_point(path: Path) -> bool:
 
 
 def open_in_root(root: int, path: str, *, links: bool) -> int:
-    """Return an O_PATH descriptor, resolved as if `root` were the root. Without `links`, a link is an error."""
+    """Open `path` with O_PATH, as if `root` were the root directory. Symbolic links fail unless `links` is set."""
     return _open_path(root, path, _RESOLVE_IN_ROOT | (0 if links else _RESOLVE_NO_SYMLINKS))
 
 
@@ -99,7 +96,7 @@ def open_process(pid: int) -> int:
 
 
 def kill_process(fd: int) -> None:
-    """Send SIGKILL to a process from `open_process`."""
+    """Send SIGKILL to a process, given its pidfd from `open_process`."""
     arguments = map(ctypes.c_long, (_PIDFD_SEND_SIGNAL, fd, signal.SIGKILL, 0, 0))
     _check(_libc.syscall(*arguments), "pidfd_send_signal")
 

@@ -11,7 +11,7 @@ from nodes.agent.linux import kernel
 
 
 async def connects(address: str, port: int, *, timeout_s: float, netns: int | None = None) -> bool:
-    """Return whether `address` accepts or refuses a connection from the network namespace `netns` (None: ours)."""
+    """Return whether `address` accepts or refuses a connection, optionally from the network namespace `netns`."""
     return await _connect(address, port, timeout_s, netns) in (0, errno.ECONNREFUSED)
 
 
@@ -21,11 +21,7 @@ async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
 
 
 async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
-    """Return the error number of a connect, or 0.
-
-    The result is based on the final state of the socket and not on the order of events, because a delayed event
-    loop sees the answer and the timeout at the same moment.
-    """
+    # Read the socket's final state, because a delayed event loop may see the answer and the timeout together.
     with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setblocking(False)
         code = probe.connect_ex((address, port))

@@ -1,4 +1,4 @@
-"""Starts, supervises, kills and pauses the processes of a machine.
+"""Starts, supervises, kills and pauses the processes of a machine, which is the set of namespaces of one node.
 
 The harness identifies each supervised process by a number of its choice, and receives two kinds of events:
 
@@ -40,7 +40,7 @@ class _Supervised:
 
 
 class Supervisor:
-    """Controls the processes of one machine. Process ids in results are those of the host.
+    """Controls the processes of one machine. The methods return the pids that the processes have on the host.
 
     A machine without power has no processes: `run` and `start` raise NodeError, and other calls do nothing.
     """
@@ -131,7 +131,7 @@ class Supervisor:
         return sorted(found)
 
     async def terminate(self, name: str, number: int) -> None:
-        """Signal the processes that match `name` (see `find`), or all if it is empty, and expect them to exit."""
+        """Send a signal to the processes that match `name` (all, if it is empty), and expect them to exit."""
         if (boot := self._hardware.boot) is None:
             return
         pids = list(self._named(boot, name).values()) if name else [-1]
@@ -156,7 +156,7 @@ class Supervisor:
                 await pipe.closed.wait()
 
     async def pause(self) -> None:
-        """Stop all processes, and wait until the kernel shows every thread as stopped."""
+        """Pause all processes with SIGSTOP, and wait until the kernel shows every thread as stopped."""
         deadline = time.monotonic() + _SETTLE_S
         while (boot := self._hardware.boot) is not None:
             await boot.signal(-1, signal.SIGSTOP)
@@ -170,7 +170,7 @@ class Supervisor:
                 raise NodeError(f"{boot.name}: processes could not be stopped: {self._states()}")
 
     async def freeze(self) -> None:
-        """Stop all processes without waiting for their system calls, and send what they have printed."""
+        """Send SIGSTOP to all processes, and forward their pending output. Unlike `pause`, this does not wait."""
         if (boot := self._hardware.boot) is not None:
             await boot.signal(-1, signal.SIGSTOP)
         for process in self._running.values():
@@ -221,7 +221,7 @@ class Supervisor:
         process = self._running.pop(number)
         process.exited.set()
         killed = (process.expect_kill and status == KILLED) or not process.boot.running
-        # A process that succeeds and leaves others running has started a daemon.
+        # An exit with status 0 is expected if other processes remain, because the process has started a daemon.
         unexpected = not (killed or process.expect_exit or (status == 0 and self._states()))
         if unexpected:
             for pipe in process.pipes:

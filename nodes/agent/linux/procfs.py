@@ -1,4 +1,4 @@
-"""Reads the state of a machine's processes from /proc, which is the evidence that a kill or a pause worked."""
+"""Reads the state of processes from /proc, to verify that a kill or a pause took effect."""
 
 import os
 from contextlib import suppress
@@ -52,13 +52,10 @@ def identity(pid: int) -> tuple[tuple[int, ...], str]:
 
 
 def direct_flush(init: int) -> int | None:
-    """Return the inode of an O_DIRECT file that is being flushed on the machine whose PID 1 is `init`, or None.
-
-    This neither opens the file nor reads from its disk.
-    """
+    """Return the inode of an O_DIRECT file that a process in the PID namespace of `init` is flushing, or None."""
     with suppress(OSError):  # a process has ended
         for thread in Path(f"/proc/{init}/root/proc").glob("[0-9]*/task/*"):
-            with suppress(OSError, ValueError):  # the thread runs, or its call takes no descriptor
+            with suppress(OSError, ValueError):  # the thread is not in a system call on a file descriptor
                 call, first, *_ = (thread / "syscall").read_text().split()
                 fd = int(first, 16)
                 flags = int((thread / f"fdinfo/{fd}").read_text().split()[3], 8)
@@ -68,11 +65,10 @@ def direct_flush(init: int) -> int | None:
 
 
 def _belongs(pid: str, namespace: int) -> bool:
-    """Return whether `namespace` is the PID namespace of a process, or an ancestor of that namespace."""
     try:
         fd = os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY)
     except OSError:
-        return False  # ended meanwhile, or not a process of this run at all
+        return False  # the process has exited, or belongs to another user
     while True:
         try:
             if os.fstat(fd).st_ino == namespace:

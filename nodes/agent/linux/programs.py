@@ -45,11 +45,8 @@ def call(*argv: str, text: str = "", path: str = "") -> str:
 
 
 async def feed(text: str, program: str, *arguments: str) -> str:
-    """Run a program with `text` as its input, and return its output.
-
-    A failure raises HarnessError, because the harness generated the input.
-    """
-    # No pipe for empty input: the program may exit before anything is written.
+    """Run a program with `text` as its input, and return its output. Raises HarnessError if it fails."""
+    # Empty input gets no pipe, because the program may exit before anything is written.
     stdin = subprocess.PIPE if text else subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(
         find(program), *arguments, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE

@@ -1,7 +1,7 @@
 """Known defects that can be planted in the reference store, to test that Acked finds them.
 
 Each bug is a small edit of the store's source, which `nodes.systems.planting` applies to a temporary copy. The
-store has no options that enable bugs, so a run can contain only the bug that its scenario names.
+store itself has no options that enable bugs, so a run contains only the bug that was requested.
 """
 
 from collections.abc import Mapping

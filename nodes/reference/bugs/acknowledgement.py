@@ -1,10 +1,4 @@
-"""Planted bugs that make the store acknowledge a write too early or misreport its outcome.
-
-- A write is acknowledged before it is durable.
-- The primary counts a copy that is only in memory, counts a copy twice, or counts the wrong replica.
-- The primary degrades to fewer copies without informing clients or later elections.
-- The store, its sessions or its client misinterpret the outcome of an operation.
-"""
+"""Planted bugs that make the reference store acknowledge a write too early or misreport its outcome."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where

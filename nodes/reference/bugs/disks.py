@@ -1,8 +1,4 @@
-"""Planted bugs in the store's use of its disk.
-
-- The store does not detect a failed flush, a torn write or corrupted data.
-- Acknowledged writes do not survive when all nodes lose power.
-"""
+"""Planted bugs that make the reference store overlook disk faults, or lose acknowledged writes in a power cut."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where

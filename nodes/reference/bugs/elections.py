@@ -1,8 +1,4 @@
-"""Planted bugs in elections, leases and fencing.
-
-- A write survives a fault, but a node that lacks the write is promoted.
-- A stale primary continues to acknowledge writes or to answer reads.
-"""
+"""Planted bugs in the reference store's elections, leases and fencing."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where

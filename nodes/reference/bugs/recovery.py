@@ -1,8 +1,4 @@
-"""Planted bugs in log recovery and in the visibility of writes.
-
-- A node uses the wrong index when it truncates its log, resumes applying it, or combines it with a snapshot.
-- Readers see a write that is not yet acknowledged, or a failed write reappears.
-"""
+"""Planted bugs in the reference store's log recovery and in the visibility of its writes."""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
@@ -17,7 +13,7 @@ _GAPS_FILLED = (
         "        if core.disk_full:",
     ),
 )
-"""A replica fills a gap in its log with empty entries, instead of requesting a new stream."""
+"""These edits make a replica fill a gap in its log with empty entries, instead of fetching the missing ones."""
 
 _OFTEN = {"snapshot_kb": 4, "segment_kb": 16}
 _REJOIN = Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC, Mode.QUORUM))

@@ -31,7 +31,7 @@ def main() -> None:
     signals.block()
     gc.freeze()  # saves the time of a garbage collection at exit
     status = command_line.exit_status(args, streams.finish(code, output))
-    if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:  # an import would slow down `--help`
+    if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:  # importing it would slow down `--help`
         os._exit(status)
     sys.exit(status)
 

@@ -26,11 +26,11 @@ class DamagedError(AckedError):
 
 
 class PluginError(AckedError):
-    """A plugin raised an exception. The message names the plugin, and the cause has the traceback."""
+    """A plugin raised an exception. The message names the plugin, and `__cause__` is the original exception."""
 
 
 class KilledError(AckedError):
-    """The process that performed the run was killed. What it had recorded still exists."""
+    """The process that performed the run was killed. The files that it had already recorded remain."""
 
 
 class HarnessError(AckedError):

@@ -1,14 +1,12 @@
 """Writes files atomically, tracks which files Acked created, and manages temporary directories.
 
-Each directory of results has a manifest, `acked-files.txt`, so that pruning deletes only Acked's own files. The
-first line is the directory's name, so a copy under another name is treated as the user's. Every other line names
-a file, and is written *before* the file is created, so the manifest is complete even if the run is killed. The
-manifest contains only names, so it remains valid after the directory is restored from a cache or an archive.
+Each directory of results has a manifest, `acked-files.txt`, which lists the files that Acked created there, so
+that the cleanup of old results deletes no user's file. A file is listed before it is created, in case the run is
+killed. The first line is the directory's name. If the user copies or renames the directory, that line no longer
+matches, and Acked leaves the directory alone.
 
-A `Scratch` directory is removed even if its process is killed. The process locks the directory, and the kernel
-releases the lock when the process exits. The next `Scratch` in the same parent removes all unlocked directories.
-On a file system without locks, it removes none. A marker file contains the directory's name in its own name, so a
-copy of the directory is never removed.
+A `Scratch` is a temporary directory that is locked while its process lives. Each new `Scratch` removes the
+unlocked ones next to it, which killed processes left behind.
 """
 
 import contextlib
@@ -66,11 +64,8 @@ def write_json(path: Path, value: object) -> None:
 FILE = "acked-files.txt"
 
 _CONTENTS = "/*"
-_PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")
-"""The temporary name under which `harness.files` writes a file."""
-
-_recording: set[Path] = set()
-"""The directories in which this process records what it creates."""
+_PART = re.compile(r"(?<![^/])\.([^/]+)\.part$")  # the temporary name that `write` uses
+_recording: set[Path] = set()  # the directories whose manifests this process maintains
 
 
 def begin(directory: Path) -> None:
@@ -81,9 +76,7 @@ def begin(directory: Path) -> None:
     if not manifest.exists() or not manifest.stat().st_size:
         try:
             _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
-        except (
-            OSError
-        ):  # on a full disk, an empty manifest would prevent the directory from ever being pruned
+        except OSError:  # a full disk may leave an empty manifest, which would prevent any later cleanup
             manifest.unlink(missing_ok=True)
             raise
 
@@ -146,7 +139,7 @@ class Manifest:
                     each.rmdir()
 
     def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
-        """Yield each path and whether Acked created it. Manifests come last, so a removal can be resumed."""
+        """Yield each path and whether Acked created it. Manifests come last, so they outlast a partial removal."""
         if not own and path not in self:
             yield path, False
             return
@@ -160,7 +153,6 @@ class Manifest:
 
 
 def _read(directory: Path) -> str:
-    """Return the text of a directory's manifest, or "" if it has none that is a readable, regular file."""
     path = directory / FILE
     with contextlib.suppress(OSError):
         if path.is_file() and not path.is_symlink():
@@ -219,7 +211,7 @@ def in_memory() -> str | None:
 
 
 def remove_abandoned(home: Path) -> None:
-    """Remove this user's abandoned temporary directories from `home`."""
+    """Remove this user's unlocked `Scratch` directories from `home`."""
     try:
         found = [path for path in home.iterdir() if path.name.startswith(_PREFIX)]
     except OSError:

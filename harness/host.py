@@ -1,7 +1,7 @@
 """Checks and adjusts the resource limits and the environment of this process. Child processes inherit the changes.
 
-The memory limit makes a large check end as inconclusive instead of exhausting the host's memory. The kernel
-enforces it (RLIMIT_DATA), so it also covers numpy. An allocation beyond the limit raises MemoryError.
+The kernel enforces the memory limit (RLIMIT_DATA), so it also covers numpy. An allocation beyond the limit raises
+MemoryError, which lets the analysis of a large history give up instead of exhausting the host's memory.
 """
 
 import contextlib
@@ -14,14 +14,14 @@ from pathlib import Path
 from harness.errors import MissingError
 
 OPEN_FILES = 1 << 14
-"""Acked raises its limit of open files to this. Some servers start slowly under a much higher limit."""
+"""Acked raises its open-file limit to this value. Some servers start slowly under a much higher limit."""
 
 _FILES_BESIDE_CLIENTS = 128
 _HIDDEN = [Path("/", directory) for directory in ("run", "dev/shm", "proc")]
 
 
 def adapt() -> None:
-    """Raise the open-file limit, clear the umask's owner bits, and unset a TMPDIR hidden from local machines."""
+    """Raise the open-file limit, clear the umask's owner bits, and unset TMPDIR if local nodes cannot see it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
     os.umask(os.umask(0o077) & 0o077)
@@ -40,7 +40,7 @@ def require_open_files(clients: int) -> None:
 
 
 def find_hiding_directory(path: Path | str) -> Path | None:
-    """Return the parent of `path` that each local machine replaces with a private mount, such as /run, or None."""
+    """Return the ancestor of `path` that local nodes replace with a private mount, such as /run, or None."""
     ways = (Path(os.path.normpath(Path(path).absolute())), Path(os.path.realpath(path)))
     return next((each for each in _HIDDEN for way in ways if way.is_relative_to(each)), None)
 

@@ -19,8 +19,7 @@ from harness import interpreter
 def pip_command(*modules: str, package: str = "acked") -> str:
     """Return the command that installs the optional dependencies of `package` that provide `modules`, or "".
 
-    A dependency is assumed to provide a module if the module's name is part of its name, as `nats` is in
-    `nats-py`.
+    A dependency is assumed to provide a module if its name contains the module's name, as `nats-py` does `nats`.
     """
     optional = (
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
@@ -39,7 +38,7 @@ def pip_install(*arguments: str) -> str:
 
 
 def acked_command(*arguments: str) -> str:
-    """Return the command that calls this installation of Acked as the current user."""
+    """Return the command that runs this installation of Acked, with `sudo` if this process was started so."""
     program = str(Path(sysconfig.get_path("scripts"), "acked"))
     if shutil.which("acked") == program or not Path(program).exists():
         program = "acked"

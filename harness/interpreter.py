@@ -1,4 +1,4 @@
-"""Builds the command line of every child Python process, so that none imports from the working directory.
+"""Builds the command lines of child Python processes, so that they never import from the working directory.
 
 Acked often runs as root in a directory that contains other people's files. A plain `python -m` or `python -c`
 would execute a file such as `selectors.py` or `msgspec.py` from that directory.

@@ -1,8 +1,8 @@
 """Masks secrets in Acked's output, and hides the user's environment variables from database drivers.
 
 Secrets are replaced by `***` in everything that users may share, such as reports. A secret is recognized by its
-context: it is the value of a name such as `masterauth`, or the password in a URL. A `Mask` also remembers the
-secrets in a scenario and in the environment, and masks them wherever a server quotes them.
+context, such as a setting named `masterauth` or the password field of a URL. A `Mask` also collects the secrets
+from a scenario and from the environment, and masks them in any context, for example in a server's log.
 
 Drivers run in Acked's own process, and many of them read environment variables. For example, libpq takes
 `synchronous_commit` from PGOPTIONS, and HTTP libraries use `http_proxy`. No list of such variables would be
@@ -61,8 +61,8 @@ _PLACES = {
     ),
     "curl|etcdctl": (rf"\b(?:curl|etcdctl){_LATER}(?:-u|--user)[ \0=][^\s\0:]+:(?P<value>[^\s\0]+)",),
 }
-"""Patterns that locate a secret in a line. Each key is a cheap pattern that must match before its group is tried.
-In an argv, each argument is preceded by NUL."""
+"""Patterns that locate a secret in a line. For speed, they are tried only on lines that match their dictionary
+key. An argv is matched as one line, with a NUL before each argument."""
 
 _SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
 _METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
@@ -92,7 +92,7 @@ class Mask:
         return text
 
     def record(self, record: T) -> T:
-        """Mask settings, an argv, or a record that contains them. Values that only resemble a secret are kept."""
+        """Mask settings, an argv, or a record of them. Known secrets that are ordinary words need a context."""
         return cast(T, _in_record(record, "", _hide, self.exact))
 
     def _common(self, text: str) -> str:
@@ -103,7 +103,6 @@ class Mask:
 
     @functools.cached_property
     def _known(self) -> list[str]:
-        """All spellings of the known secrets, the longest first."""
         secrets = {*_secrets_in(self._sources), *_inherited(tuple(read_original().items()))}
         spellings = {spelling for secret in secrets for spelling in _spellings(secret) if len(spelling) > 3}
         return sorted(spellings, key=lambda each: (-len(each), each))
@@ -111,7 +110,6 @@ class Mask:
 
 @functools.lru_cache(maxsize=1)
 def _inherited(variables: tuple[tuple[str, str], ...]) -> tuple[str, ...]:
-    """Return the secrets in the environment. This is cached, because it is slower than reading a small history."""
     found = _secrets_in(dict(variables))
     return tuple(each for each in found if not _COMMON.fullmatch(each) and not each.startswith("/"))
 
@@ -147,7 +145,9 @@ def _is_secret(name: str, value: str) -> bool:
     name, value = name.lower(), _unquoted(value).rstrip(").,")
     count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
     method = value in _METHODS and name.endswith(("auth", "token"))
-    origin = ".left_out." in name  # a `Configuration` keeps only its file and line
+    origin = (
+        ".left_out." in name
+    )  # the values in `Configuration.left_out` are only file names and line numbers
     return not (count or method or origin or _SWITCH.fullmatch(value))
 
 
@@ -192,7 +192,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
 
 _NEEDED = re.compile(
     r"ACKED_\w+|PATH|TMPDIR|OPENBLAS_NUM_THREADS"
-    r"|HOME|XDG_(CACHE|CONFIG)_HOME|SSH_AUTH_SOCK|USER|LOGNAME"  # to find releases, and to log in again
+    r"|HOME|XDG_(CACHE|CONFIG)_HOME|SSH_AUTH_SOCK|USER|LOGNAME"  # for cached server releases and SSH logins
     r"|TERM|COLORTERM|COLUMNS|LINES|(NO|FORCE)_COLOR"
 )
 
@@ -201,7 +201,7 @@ _withheld: dict[str, str] = {}
 
 @contextlib.contextmanager
 def withhold() -> Iterator[None]:
-    """Remove the caller's variables from this process until the block ends."""
+    """Remove the environment variables that Acked does not need, and restore them when the block ends."""
     removed = {name: os.environ.pop(name) for name in list(os.environ) if not _NEEDED.fullmatch(name)}
     _withheld.update(removed)
     try:
@@ -212,5 +212,5 @@ def withhold() -> Iterator[None]:
 
 
 def read_original() -> Mapping[str, str]:
-    """Return the whole environment, for a program that acts for the user, such as a proxy for SSH."""
+    """Return the environment including withheld variables, for the user's own programs such as an SSH proxy."""
     return {**_withheld, **os.environ}

@@ -1,7 +1,5 @@
 """Loads plugins from entry points or from the user's files.
 
-Built-in plugins use the same entry points as third-party plugins, which shows that the interface is sufficient.
-
 If a plugin misspelled a method or an attribute, the base class's default would silently apply, and that could
 change a verdict. The loader therefore rejects any public name that is very similar to a member of the base class.
 """
@@ -44,7 +42,7 @@ BUILTINS = {
     "install": "nodes.systems.installing:install",
     "simulated-store": "nodes.backends.sim.reference_store:run",
 }
-"""The dotted names of the parts of Acked that are imported on demand. Other packages cannot add to them."""
+"""The built-in components that are imported on demand, with their dotted names. Plugins cannot add entries."""
 
 _PACKAGES = ("harness", "nodes", "checkers", "faults")
 
@@ -154,7 +152,7 @@ def import_builtin(name: str) -> Any:
 
 
 def load_installed(base: type[P], name: str) -> type[P]:
-    """Return an installed plugin, or `base` if it does not load. Paths are ignored, so `name` may be untrusted."""
+    """Return an installed plugin, or `base` if that fails. `name` may be untrusted, as paths are not loaded."""
     with contextlib.suppress(AckedError), translate_errors(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
     return base
@@ -170,7 +168,7 @@ def spell_method(method: Callable[..., object]) -> str:
 
 
 def is_yaml(name: str) -> bool:
-    """Return whether a name is that of a YAML file, which holds the settings of the system `program`."""
+    """Return whether a name refers to a YAML file. Such a file configures the generic adapter `program`."""
     return name.endswith((".yaml", ".yml"))
 
 
@@ -183,8 +181,6 @@ def resolve_path(name: str, base: Path) -> str:
 
 
 class _Members(NamedTuple):
-    """The members that a plugin's bases in `harness.api` declare, and the namespaces of its own classes."""
-
     methods: Mapping[str, Callable[..., object]]
     attributes: tuple[str, ...]
     own: tuple[Mapping[str, object], ...]
@@ -243,7 +239,7 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
         elif name in attributes and _is_method(value):
             return f"has `{name}` as a method: make it an attribute or a property"
     defined: set[str] = set()
-    # For example, a subclass that only adds `effect` was meant to override the `effects` of its parent.
+    # Check each class separately: a subclass that defines `effect` probably meant to override `effects`.
     for namespace in own:
         defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
         if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):
@@ -258,7 +254,6 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
 
 
 def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | None:
-    """Return a message about the first name that nearly matches one of the members."""
     for name in sorted(names):
         # A typo hardly changes the length of a name, whereas a helper such as `restart` is longer than `start`.
         candidates = [
@@ -309,10 +304,10 @@ def _from_file(path: Path, attribute: str) -> Any:
             raise UsageError(f"{path}: not a Python file")
         module = importlib.util.module_from_spec(spec)
         sys.modules[module_name] = module
-        for package in _PACKAGES:  # an editable install is found only after all directories of `sys.path`
+        for package in _PACKAGES:  # import these first, so that the plugin's directory cannot shadow them
             importlib.import_module(package)
         if str(resolved.parent) not in sys.path:
-            sys.path.append(str(resolved.parent))  # last, so that its modules shadow nothing
+            sys.path.append(str(resolved.parent))  # at the end, so that it cannot shadow installed modules
         try:
             spec.loader.exec_module(module)
         except Exception as error:

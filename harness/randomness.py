@@ -1,8 +1,7 @@
 """A random number generator whose whole state is one integer, so that immutable values can contain it.
 
-A workload generator's state must be cheap to copy and compare, but `random.Random` has 625 words. SplitMix64
-(Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014) has 64 bits and passes BigCrush.
-Do not use it for secrets.
+Workload generators copy and compare their state often, and the state of `random.Random` is large (625 words).
+This module uses SplitMix64 (Steele, Lea and Flood, 2014) instead. Do not use it for secrets.
 """
 
 import hashlib
@@ -18,8 +17,8 @@ _GOLDEN = 0x9E3779B97F4A7C15
 def derive(seed: int, *names: str | int) -> int:
     """Derive an independent 64-bit seed from a seed and some names.
 
-    The result is the same on all platforms and Python versions. A part of the program that has its own seed is
-    not affected when another part draws more or less often.
+    The result is the same on all platforms and Python versions. Give each component its own derived seed, so that
+    its random numbers do not depend on how many numbers other components draw.
     """
     text = "\x1f".join(str(part) for part in (seed, *names))
     return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8], "big")

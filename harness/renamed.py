@@ -10,7 +10,6 @@ OPTIONS = {
     "--machines": "--backend",
     "--night": "--name",
 }
-"""The options of the command line."""
 
 NAMES = {
     "cases": "scenarios",
@@ -30,4 +29,4 @@ NAMES = {
     "timers": "timeouts",
     "violated": "failed",
 }
-"""The fields of YAML files, and the values of fields and options."""
+"""The renamed YAML fields and values, and the renamed values of command-line options."""

@@ -19,7 +19,7 @@ stuck: list[object] = []
 def run_and_close(
     main: Coroutine[Any, Any, T], loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None
 ) -> T:
-    """Act as `asyncio.run` does, but return even if a driver's task or thread never ends."""
+    """Like `asyncio.run`, but return even if a task or thread of a database driver never ends."""
     runner = asyncio.Runner(loop_factory=loop_factory)
     try:
         return runner.run(main)
@@ -77,7 +77,7 @@ async def cancel_and_wait(task: "asyncio.Future[Any]") -> BaseException | None:
 
 
 def is_being_cancelled() -> bool:
-    """Return whether the current task is being canceled. If not, a CancelledError came from a callee."""
+    """Return whether the current task is being canceled, as opposed to a task that it awaits."""
     task = asyncio.current_task()
     return task is None or task.cancelling() > 0
 

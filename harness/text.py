@@ -10,7 +10,6 @@ from typing import Final
 from harness import renamed
 
 LONGEST_WORD: Final = 48
-"""`brief` shortens longer words."""
 
 _UNSEEN = re.compile(
     "[\x00-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb"

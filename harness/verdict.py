@@ -14,7 +14,7 @@ class Verdict(enum.StrEnum):
 
 
 NOT_APPLICABLE = "not applicable"
-"""Takes the place of the verdict of a check that did not apply."""
+"""The text that is shown instead of a verdict if a check did not apply."""
 
 
 class FailOn(enum.StrEnum):

@@ -32,9 +32,9 @@ class Host(Struct, frozen=True, kw_only=True):
     """The directory in which Acked keeps all its files on the host."""
     python: str = "python3"
     sudo: bool = False
-    """Whether Acked's agent runs as root."""
+    """Whether the helper process that Acked starts on the host runs as root."""
     device: str = ""
-    """A block device that Acked may overwrite. Only code that created the host can set it; a hosts file cannot."""
+    """A block device that Acked may overwrite. For safety, only a backend that created the host can set this."""
 
     @property
     def destination(self) -> str:
@@ -66,7 +66,7 @@ class Backend(Plugin):
     entry_point_group = "acked.backends"
 
     no_shell: str = ""
-    """Why no program can run on the nodes, if they are only addresses of existing servers. Set it on the class."""
+    """If the nodes are only addresses of existing servers, the message that explains why no program can run."""
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -83,23 +83,22 @@ class Backend(Plugin):
     def enter(self) -> None:
         """Prepare the current process. This is called once, before any thread or event loop starts.
 
-        The method may fork and return in the child. The parent then supervises the child and exits with its
-        status.
+        The method may fork and return in the child. The parent must then wait and exit with the child's status.
         """
 
     def refuse_directory(self, directory: Path) -> None:
         """Raise UsageError if the machines cannot access a directory. The directory may not exist yet."""
 
     def probe_host(self, directory: Path) -> Sequence[Check]:
-        """Check this host, for `acked doctor` and before a batch. `directory` is empty and is next to the runs."""
+        """Check that this host can run the backend. `directory` is an empty directory next to the results."""
         return ()
 
     def default_matrix(self) -> DefaultMatrix | None:
-        """Return the part of the matrix that runs by default on this host, or None for all of it."""
+        """Return the scenarios and modes that `acked verify` runs by default on this host, or None for all."""
         return None
 
     def provision(self, nodes: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
-        """Create and reserve machines that the runs of a command use in turn. Raises an AckedError on failure.
+        """Create and reserve machines for all runs of one command. Raises an AckedError on failure.
 
         When the context exits, remove the machines that this call created. `say` prints a line for the user.
         """

@@ -1,8 +1,8 @@
 """Optional capabilities of machines and networks, which faults use to do their work.
 
 Each capability is a protocol. A machine may offer control of its processes, power, clocks and disk, and a cluster
-may offer control of its network. Methods that take a `key` use it to keep overlapping faults apart. A `Link` is
-one direction of traffic. Packet counts never include Acked's reachability probes.
+may offer control of its network. A `key` argument identifies one fault, so that overlapping faults can be undone
+separately. A `Link` is one direction of traffic. Packet counts never include Acked's reachability probes.
 """
 
 import enum
@@ -136,7 +136,7 @@ class SealedDisk(Protocol):
 
 
 class DiskFault(enum.StrEnum):
-    """The faults that a disk can have. `amount` is the argument of `FaultyDisk.break_disk`."""
+    """The faults that a disk can have. Below, `amount` is the argument of `FaultyDisk.break_disk`."""
 
     LYING_FLUSH = "lying flush"
     """Flushes succeed but make nothing durable. The data becomes durable when the fault ends."""
@@ -151,12 +151,12 @@ class DiskFault(enum.StrEnum):
 
 
 class DiskProbe(Struct, frozen=True, kw_only=True):
-    """The result of writing and flushing a small file."""
+    """The result of a disk probe, in which Acked writes and flushes a small file."""
 
     error: str = ""
     """The error message, unless the only problem was a full disk."""
     full: bool = False
-    """The file did not fit, so the probe made a write that needs no space instead."""
+    """The disk was full, so the probe used a write that needs no new space."""
     took_ns: int
     """The duration of the flush."""
     durable: bool
@@ -165,10 +165,7 @@ class DiskProbe(Struct, frozen=True, kw_only=True):
 
 @runtime_checkable
 class FaultyDisk(Protocol):
-    """A machine whose disk supports each `DiskFault`.
-
-    A power cut or a wipe may end the faults.
-    """
+    """A machine whose disk supports each `DiskFault`. A power cut or a wipe may end the faults."""
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a fault under the name `key`. Several faults can be active at once."""
@@ -226,7 +223,7 @@ class CountsDiskUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Return the number of writes or flushes, whichever `fault` affects. Probes do not count."""
+        """Return the system's number of writes or of flushes, depending on which of the two `fault` affects."""
 
 
 @runtime_checkable
@@ -242,11 +239,7 @@ class RottingDisk(Protocol):
 
 @runtime_checkable
 class WriteCache(Protocol):
-    """A machine that puts an empty cache in front of its disk for `DiskFault.VOLATILE`.
-
-    Other disks track their unflushed writes at all times, and need no such cache. If `Cluster.missing` lists this
-    capability, no cache is available.
-    """
+    """A machine that implements `DiskFault.VOLATILE` by putting a new, empty write cache in front of its disk."""
 
     @property
     def caching_s(self) -> float:

@@ -1,12 +1,12 @@
 """The base class of checkers, and the records that they receive and return.
 
 A checker is a pure function from a `RecordedRun` to a `CheckResult`, which contains a verdict and findings. A
-finding may have a `Diagnosis`, by which the analysis groups findings with the same cause. An `Expectation` checks
-one entry of a scenario's `expect`, in addition to the usual checks.
+finding may have a `Diagnosis`, which lets Acked group findings with the same cause. An `Expectation` checks one
+entry of a scenario's `expect` field.
 
-A fault that declares no effects may have done anything. `apply_undeclared_faults` therefore checks such a run
-twice: once as if the fault had no effect, and once as if it had every effect. A violation that appears both times
-is reported. Any other violation becomes inconclusive.
+A fault normally declares its effects, such as "the disk was lost". One that does not may have done anything, so
+`apply_undeclared_faults` checks such a run twice: as if the fault had no effect, and as if it had every effect.
+A violation is reported only if it appears both times. Otherwise it becomes inconclusive.
 """
 
 from abc import abstractmethod
@@ -44,7 +44,7 @@ class ExplanationStep(Struct, frozen=True):
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """Which rule was violated, and why. A checker's findings with the same clause and shape may share one."""
+    """Which rule was violated, and why. Findings with the same clause and shape may share one diagnosis."""
 
     clause: str
     """The violated rule, in a few words joined by hyphens."""
@@ -61,16 +61,11 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     follows: tuple[str, ...] = ()
-    """Other causes that would explain these findings, each as "checker", "checker/clause" or a full cause key."""
+    """Other causes that could explain these findings: "checker", "checker/clause" or "checker/clause/shape"."""
     through: Sequence[Sequence[int]] = ()
-    """Groups of operation ids that link these findings to a cause in `follows`.
-
-    The link is accepted only if each group contains one of the `operations` of that cause. A checker that has
-    established the link itself leaves this field empty.
-    """
+    """Groups of operation ids. A cause in `follows` applies only if it affected an operation in every group."""
     consequence: tuple[int, str, str] | None = None
-    """The text that replaces `title` when these findings are listed under another cause: a count, followed by
-    the singular and the plural form of the text after the count."""
+    """Replaces `title` if these findings are listed under another cause: (count, singular text, plural text)."""
 
 
 def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
@@ -100,27 +95,25 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     """Everything that a run recorded. All times are nanoseconds since the history's origin."""
 
     contract: Contract
+    """What the system's replication mode guarantees."""
     history: History
     workload: Workload
     injections: Sequence[Injection]
     events: Sequence[NodeEvent]
-    """The node events, in time order. Empty unless `reports` is true."""
+    """What the nodes reported about their logs and roles, in time order. Empty unless `reports` is true."""
     reports: bool
-    """The system reports node events, and all of them were recorded."""
+    """The system reports such node events, and all of them were recorded."""
     final_primary: str | None
-    """The primary after the last heal. A write has survived if it is in the final state of this node.
-
-    None if there was no primary, or if another node took over during the final reads.
-    """
+    """The primary after the last heal. A write has survived if it is in the final state of this node. None if
+    there was no primary, or if another node took over while the final state was being read."""
     recovered: bool | None
     """A write was acknowledged within `recovery_s` after the last heal. None if recovery was interrupted."""
     settled: bool | None
-    """All nodes had applied the same entries after recovery. None if offsets are unknown or a node was still
-    catching up."""
+    """All nodes had applied the same entries after recovery. None if that is unknown or a node was catching up."""
     stopped_ns: int
     """When the clients stopped, or `final_cut_ns` if that is later. The final reads begin after this time."""
     final_cut_ns: int = 0
-    """When all nodes were down in the final power cut, or 0. The recovery fields describe the time afterwards."""
+    """If the scenario ends by cutting the power of all nodes, the time of that cut. Recovery is tested later."""
     cut_short: bool = False
     """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
     statuses: Sequence[StatusSample] = ()
@@ -128,13 +121,13 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     first_primary: str | None = None
     """The primary when the clients started, if known."""
     last_primary: str | None = None
-    """The primary when the clients had stopped and a fault still kept a node down, if known."""
+    """The primary at the time when the clients stopped, if known and if a fault still kept some node down."""
     protected: bool | None = None
-    """After recovery, the system acknowledged a write that was not degraded. None if this was not tested."""
+    """After recovery, a write was acknowledged with the full number of copies. None if this was not tested."""
     recovery_s: float = 20.0
     recovery_expected: bool = True
     counted: tuple[str, ...] = ()
-    """The nodes whose `NodeStatus.counts` was true when recovery timed out."""
+    """The nodes whose logs an election could rely on (`NodeStatus.counts`) when recovery timed out."""
     stalled_primary: str | None = None
     """The primary that acknowledged no write during recovery, although it and enough replicas answered."""
     catching_up: Mapping[str, int | None] = {}
@@ -150,9 +143,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     sealed: bool = False
     """Only the nodes and the faults can have written to the disks."""
     shortest_timeout_s: float = 0.0
-    """The shortest of the system's timeouts."""
     impossible: Mapping[Effect, str] = {}
-    """The effects of the steps that were skipped, each with the reason why the backend cannot cause it."""
+    """The effects of faults that were skipped, each with the reason why the backend cannot cause it."""
     guarantee: Guarantee | None = None
     """The scenario's additional guarantee. If there is one, no loss is permitted, whatever the contract says."""
     limits: Limits = Limits()
@@ -170,7 +162,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def rescue(self) -> Injection | None:
-        """The promotion that the operator performed at the end of the run, or None if none was needed."""
+        """The promotion that Acked forced at the end of the run, or None if none was needed."""
         return next(
             (each for each in self.injections if each.compared and each.from_ns >= self.final_cut_ns), None
         )
@@ -246,10 +238,9 @@ class Checker(Plugin):
     entry_point_group = "acked.checkers"
 
     name: str
-    """The checker's name in results."""
 
     needs_only_events: bool = False
-    """For built-in checkers: the checker needs only node events, and no data from the end of the run."""
+    """The checker needs only node events, and no data from the end of the run. Only for built-in checkers."""
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
         """Read the user's options, or raise SettingError. By default there are no options."""
@@ -276,7 +267,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     lines: tuple[str, ...] = ()
     statistics: Mapping[str, float] = {}
     diagnosis: Diagnosis | None = None
-    """The cause, if more is known about it than `seen` and `lines` contain."""
+    """The cause of a violation, if it is known."""
 
 
 @runtime_checkable
@@ -321,7 +312,7 @@ def why(run: RecordedRun) -> str | None:
 
 
 def assume_all_effects(run: RecordedRun) -> RecordedRun:
-    """Return the run with every effect given to the faults that declare none. No targets means all nodes."""
+    """Return a copy of the run in which faults without declared effects have all effects."""
     silent = _undeclared(run)
     return replace(
         run,

@@ -110,7 +110,7 @@ class ClientProgram:
         pipe = asyncio.subprocess.PIPE
         self._home = self._home or Scratch()
         env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
-        try:  # a separate session keeps Ctrl-C from killing the program, which the final reads still need
+        try:  # in its own session, the program survives Ctrl-C and can still serve the reads that end the run
             return await asyncio.create_subprocess_exec(
                 *self._argv,
                 stdin=pipe,
@@ -149,8 +149,6 @@ class ProgramClient:
 
 
 class _Running:
-    """One process of the program, and the requests that wait for its answers."""
-
     def __init__(self, name: str, process: asyncio.subprocess.Process) -> None:
         self.exited = False
         self._name = name
@@ -182,7 +180,7 @@ class _Running:
             os.killpg(self._process.pid, signal.SIGKILL)  # the program may be a wrapper, such as `go run`
 
     def _answers(self, line: bytes) -> list[_Answer]:
-        """Parse a line. A malformed line makes its request `info`, or all requests if it has no id."""
+        """Parse a line. If it is malformed, its request ends as `info`. Without an id, all pending requests do."""
         try:
             return [msgspec.json.decode(line, type=_Answer)]
         except _MALFORMED as error:
@@ -215,8 +213,7 @@ class _Running:
 class RoutedClient:
     """A client that forwards each operation to the node that `route` selects (see `System.route`).
 
-    `connect` creates the client for one node. An operation is never retried, so its outcome is always the outcome
-    that a single node's client reported.
+    `connect` creates the client for one node. An operation is never retried on another node.
     """
 
     def __init__(

@@ -2,12 +2,11 @@
 
 1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`, without any harmful option.
 2. Acked starts one server with that configuration, and stores the result of `System.settings` in its `answers`.
-3. Each run builds the system from the configuration. The adapter derives the mode, the contract and the timeouts
-   from the `answers`.
-4. `ConfigurableSystem.risks` explains each loss and proposes changes, which Acked then tests.
+3. The adapter derives the contract (the replication mode and its guarantees) and the timeouts from the `answers`.
+4. After the runs, `ConfigurableSystem.risks` explains each loss and proposes changes, which Acked then tests.
 
-A `Measurement` is the result of the probe, a run that stalls flushes in order to find out which copies of a write
-the system waits for before it acknowledges the write.
+The probe is a run that stalls flushes to find out which copies of a write the system waits for before it
+acknowledges the write. Its result is a `Measurement`.
 """
 
 import enum
@@ -43,7 +42,7 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
     """The number of such copies that acknowledgements waited for. `behaviour` states it in words."""
     behaviour: str = "not measured"
     evidence: str = ""
-    """The counts of writes behind the measurement, or the reason why nothing was measured."""
+    """The write counts that support the measurement, or the reason why nothing was measured."""
 
 
 class Measurement(Struct, frozen=True, kw_only=True):
@@ -51,13 +50,13 @@ class Measurement(Struct, frozen=True, kw_only=True):
 
     copies: tuple[MeasuredCopy, ...]
     behaves_as: Mode | None
-    """The mode that matches the measurement. None if a copy was not measured, or if every mode guarantees more."""
+    """The mode that matches the measurement. None if it is incomplete, or weaker than every mode."""
     caveats: tuple[str, ...] = ()
-    """What the stalls delayed on this backend besides flushes."""
+    """Anything other than flushes that the stalls also delayed on this backend."""
 
     @property
     def broken(self) -> frozenset[Copy]:
-        """The types of which the system waited for fewer copies than it guarantees."""
+        """The types of copy for which the guarantee was broken."""
         return frozenset(each.copy for each in self.copies if each.state == "broken")
 
     @property
@@ -117,13 +116,13 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     loose: tuple[str, ...] = ()
     """The options in `left_out` that a server may ignore."""
     from_host: tuple[str, ...] = ()
-    """The origins of the include directives that led to this host's own files instead of the user's copies."""
+    """The locations of include directives that resolved to files of this host, not to files the user supplied."""
     beside: tuple[str, ...] = ()
     """The files that the user did not name, but that the server reads after all others."""
     watched: tuple[ConfigLine, ...] = ()
-    """The options for which the adapter has a rule. The value of each line is the name of that rule."""
+    """The options that match a rule of the adapter. The rule's name is stored in place of the option's value."""
     answers: tuple[ServerSetting, ...] = ()
-    """The settings that a server reported when it ran with this configuration. Empty until then."""
+    """The settings that a server reported when it ran with this configuration. Empty before it has run."""
 
 
 class Deployment(Struct, frozen=True):
@@ -132,8 +131,7 @@ class Deployment(Struct, frozen=True):
     cluster: tuple[str, ...]
     """The role of each node."""
     warnings: tuple[str, ...]
-    """Shown next to the verdict. Each names a setting that may make the user's servers less safe than the tested
-    servers."""
+    """The settings that may make the user's servers less safe than the tested servers."""
 
 
 class Risk(Struct, frozen=True, kw_only=True):
@@ -148,14 +146,14 @@ class Risk(Struct, frozen=True, kw_only=True):
     skips: tuple[Copy, ...] = ()
     """If the probe finds that one of these copies is guaranteed but missing, `setting` is the cause."""
     log: str = ""
-    """A regular expression. Acked quotes the first matching line of a server's log, and then reports `setting` as
-    the cause of any violation in that run. Without `fault_scenarios`, the risk is shown only if a line matches."""
+    """A regular expression for the servers' logs. If a line matches, Acked quotes it and reports `setting` as the
+    cause of any violation in that run. A risk without `fault_scenarios` is shown only if a line matches."""
     routine: bool = False
     """The `log` line also appears in normal operation, so the line alone does not identify a cause."""
     fix: Fix = {}
     """The settings that remove the risk, if any. If they create other risks, Acked adds the fixes of those."""
     known_issue: str = ""
-    """The scenario for `acked run` that demonstrates the risk. It is listed under "Not tested" if no run did."""
+    """The `acked run` scenario that demonstrates the risk. Reports suggest it if no run showed the risk."""
     source: str = ""
     """A link to a document that supports `effect`."""
 
@@ -168,7 +166,7 @@ class Procedure(Struct, frozen=True, kw_only=True):
     """
 
     suffix: str
-    """The suffix of the file's name."""
+    """The suffix of the name of the generated file."""
     text: str
     steps: Sequence[tuple[str, ...]]
     """Each step is a sentence that names the nodes, followed by the lines to type on them."""

@@ -1,8 +1,7 @@
 """Describes what each replication mode guarantees. Every verdict on durability is based on this data.
 
-A run has one `Contract`, which the adapter derives from the system's mode and settings. `Contract.enough` decides
-whether an acknowledged write had the guaranteed copies. `Contract.permits` lists the events after which a loss is
-permitted. `Contract.elects` decides whether a cluster must recover without an operator.
+A run has one `Contract`, which the system's adapter derives from the replication mode and the settings. A witness
+is a node that votes in elections but stores no data.
 """
 
 import enum
@@ -19,7 +18,7 @@ IsolationLevel = Annotated[
     Literal["read-committed", "repeatable-read", "serializable"],
     Meta(description="the isolation level of transactions"),
 ]
-"""The type of the setting `isolation`. `ReadRules.isolation` names the model that a system guarantees for it."""
+"""The type of the setting `isolation`, which selects the level that clients request."""
 
 
 class Mode(enum.StrEnum):
@@ -56,9 +55,9 @@ class Reads(enum.StrEnum):
     LINEARIZABLE = "linearizable"
     """Every write acknowledged before the read began, and no write that is later lost."""
     RECENT = "recent"
-    """Every surviving write acknowledged before the read began, and possibly writes that are later lost."""
+    """Every write acknowledged before the read began, unless it was lost. A write shown may later be lost."""
     BOUNDED = "bounded"
-    """Like `RECENT`, but up to the read's maximum lag behind. A read without a maximum lag is `STALE`."""
+    """Like `RECENT`, but may be out of date by the maximum lag that the read states. Without one, `STALE`."""
     STALE = "stale"
     """Any earlier state."""
 
@@ -68,7 +67,7 @@ class Guarantee(enum.StrEnum):
 
     NO_LOSS = "no acknowledged write is lost"
     READS_LAST = "no acknowledged or read write is lost"
-    """Also forbids every dirty read, on any node."""
+    """No write is lost that was acknowledged, or that a read from any node has returned."""
 
 
 class Permit(enum.StrEnum):
@@ -108,11 +107,9 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     count: int
     """The minimum number of nodes that have the write, including the primary."""
     required_nodes: tuple[str, ...] = ()
-    """The nodes that must be among them, such as a fixed set of synchronous replicas. If this is empty, any
-    replicas count."""
+    """The nodes that must have the write, such as fixed synchronous replicas. If empty, any replicas count."""
     replica_storage: Medium = Medium.DISK
-    """Whether a replica must have flushed the write to disk, or only needs to have it in memory. This does not
-    apply to the primary, whose copy counts only when it is on disk."""
+    """Whether a replica's copy must be on disk or may be in memory. The primary's copy counts only on disk."""
     any_majority: bool = False
     """The primary may acknowledge a write before its own flush if one more replica has flushed the write
     instead, as Raft and Zab allow."""
@@ -124,11 +121,10 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     first record the degraded state in a witness, as Patroni does in etcd."""
     quorum_shrinks: bool = False
     """The quorum is a majority of the current members, as in Galera. A node that shuts down cleanly is no longer
-    a member, so the last member may acknowledge writes alone. Its status must then be `degraded`. A cluster that
+    a member, so the last member may acknowledge writes alone if it reports itself as `degraded`. A cluster that
     has lost its quorum needs an operator."""
     kill_destroys_replica_copy: bool = False
-    """A replica keeps its copy in the memory of the server process instead of the page cache, so killing the
-    process destroys the copy."""
+    """A replica keeps its copy in process memory instead of the page cache, so a kill destroys the copy."""
     resync_invalidates_copy: bool = False
     """A node resynchronizes by overwriting its data in place. It has no usable copy while it catches up, or
     after a failed flush."""
@@ -181,15 +177,11 @@ class Contract(Struct, frozen=True, kw_only=True):
     """
 
     mode: Mode
-    """The replication mode, which determines when a write is acknowledged."""
     nodes: tuple[str, ...]
     """The names of the nodes that store data. A witness is not one of them."""
     copies: CopyRules
-    """The copies that an acknowledged write must have."""
     failover: FailoverRules
-    """How a failed primary is replaced."""
     reads: ReadRules
-    """What reads and transactions may return."""
     permits: tuple[Permit, ...]
     """The events after which the loss of an acknowledged write is permitted."""
     guarantee: str
@@ -233,8 +225,8 @@ class Contract(Struct, frozen=True, kw_only=True):
     def primary_reads(self) -> Reads:
         """The guarantee for reads from the primary.
 
-        Manual failover has no leases, so a replaced primary may keep answering. In `async`, a failover may lose a
-        write that a read has shown.
+        Without fencing, a replaced primary may keep answering with stale data. In `async`, a failover may lose a
+        write that a read has already returned.
         """
         if not self.fenced:
             return Reads.STALE
@@ -244,7 +236,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def replica_reads(self) -> Reads:
-        """The guarantee for reads from a replica. Only a primary with a lease can bound the replica's lag."""
+        """The guarantee for reads from a replica. Its lag can be bounded only if the primary is never stale."""
         return Reads.STALE if self.primary_reads is Reads.STALE else Reads.BOUNDED
 
     @property
@@ -284,7 +276,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def cover_all_writes(self, logs: Collection[str]) -> bool:
-        """Return whether these replicas' logs together contain every write that had to be replicated."""
+        """Return whether every acknowledged write that needed a replica is on at least one of these replicas."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
         return len(logs) >= (self._logs if self.copies.count > 1 else 1)
@@ -296,11 +288,11 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def _logs(self) -> int:
-        """The number of logs that are certain to contain every acknowledged write between them."""
+        """The smallest n such that any n logs together contain every acknowledged write."""
         return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:
-        """Return whether these copies satisfy the guarantee for a write that is not degraded."""
+        """Return whether these copies are enough to acknowledge a write that is not marked as degraded."""
         held = set(on_disk)
         if self.copies.replica_storage is Medium.MEMORY:
             held |= set(in_memory)
@@ -328,11 +320,9 @@ def contract_for(
       `hybrid` (by default, the first two).
     - `gives_up` applies to `semi_sync_memory`. It means that an election stops waiting for the old primary after
       a timeout, even if no other node is certain to have every write.
-    - `lossy_switchover` permits a planned switchover to lose the last writes. Without it, that is a violation
-      even in `async`.
+    - `lossy_switchover` permits a planned switchover to lose the last writes, which even `async` does not.
     - `degrades` and `any_majority` are described in `CopyRules`. `any_majority` applies only to `quorum` with at
       least three nodes.
-    - `visibility` is described in `ReadRules`, and `failover` is the `kind` of `FailoverRules`.
     """
     any_majority = any_majority and mode is Mode.QUORUM and len(nodes) > 2
     permits: tuple[Permit, ...]

@@ -2,10 +2,9 @@
 
 Node events are optional. A node prints them to standard output, and `System.report` converts each line to one of
 these records. The harness stores the output off the machine, so wiping a disk destroys no evidence. A node must
-print each event *before* it acts on the event. This ensures that every acknowledged write has been reported.
+print each event *before* it acts on it. For example, it must print `Stored` before it acknowledges the write.
 
-`at_ns` is the node's CLOCK_MONOTONIC, relative to the history's origin. If the machine has its own clock, the
-time is only as accurate as the measured offset of that clock.
+`at_ns` is the node's CLOCK_MONOTONIC, relative to the start of the run. An epoch is what Raft calls a term.
 """
 
 import enum
@@ -57,7 +56,7 @@ class Elected(NodeEvent, frozen=True, kw_only=True):
     log_offset: Int64
     """The node's log ended at (`log_epoch`, `log_offset`). Later entries of older epochs will be truncated."""
     gave_up_on: str | None = None
-    """The old primary, if the election gave up on it although no other node was sure to have every write."""
+    """The old primary, if the election stopped waiting for it, although the others might lack some writes."""
 
 
 class SteppedDown(NodeEvent, frozen=True, kw_only=True):

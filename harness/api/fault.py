@@ -22,7 +22,7 @@ from harness.plugins import Plugin
 
 @dataclass(eq=False)
 class Pin:
-    """Makes some clients send their writes to `node`, whatever its role. The engine counts these in `writes`."""
+    """Makes some clients send their writes to `node`, whatever its role. `writes` counts those writes."""
 
     node: str
     writes: int = 0
@@ -50,16 +50,16 @@ class World(Protocol):
         """Prevent the system on `name` from being restarted. Call this before taking the node down."""
 
     async def release(self, name: str) -> bool:
-        """Undo one call of `hold`. If no other remains, start the system unless it is running, and return True.
+        """Undo one `hold`. If it was the last one, start the system unless it is running, and return True.
 
-        The call is undone even if the start fails. Raises NodeError if the machine has no power.
+        The hold is removed even if the start fails. Raises NodeError if the machine has no power.
         """
 
     async def pause(self, name: str, by: object) -> None:
         """Stop the processes of a `Pausable` machine on behalf of `by`. Call `resume` even if this raises."""
 
     async def resume(self, name: str, by: object) -> bool:
-        """Withdraw the pause of `by`. If no pause remains, resume and return True. Safe to call twice."""
+        """Undo the pause requested by `by`. If it was the last one, resume and return True. Safe to call twice."""
 
     def alone(self, name: str, part: str) -> AbstractAsyncContextManager[None]:
         """Lock a part of a machine, such as its clocks, so that no other fault disturbs a measurement."""
@@ -77,13 +77,11 @@ class Fault(Plugin):
     """What the fault requires: protocols of the machines or the network, or optional methods of `System`."""
 
     effects: Collection[Effect] | None = None
-    """What the fault does, which determines the losses that it permits. With None, later losses are inconclusive.
-
-    `inject` may update the effects to match what actually happened.
-    """
+    """What the fault does, which determines the losses that are permitted. `inject` may update this to match what
+    happened. If it is None, a write that is lost after the fault makes the run inconclusive."""
 
     internal_options: Collection[str] = ("seed", "within_s")
-    """The options that affect only how Acked injects the fault. Explanations omit them."""
+    """The options that affect only how Acked injects the fault. Reports omit them when they explain a finding."""
 
     in_fuzzing: FuzzSpec | None = None
     """How `acked fuzz` generates the fault. Set this on the class."""
@@ -97,7 +95,7 @@ class Fault(Plugin):
 
     @abstractmethod
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Inject the fault, and return evidence that it took effect, observed independently of the injector."""
+        """Inject the fault, and return evidence that it took effect. Do not just trust the injecting tool."""
 
     @abstractmethod
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -112,7 +110,7 @@ class Fault(Plugin):
         return "primary"
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the fault can affect a node right now. The engine waits a few seconds for such a node.
+        """Return whether the fault can affect this node now. The engine waits a few seconds for a suitable node.
 
         If a fault does not implement this method, the engine prefers nodes on which a process is running.
         """

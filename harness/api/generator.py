@@ -1,11 +1,10 @@
 """Generators decide what the clients do next. They are pure, seeded, immutable values.
 
-One worker at a time calls `next`, and receives a step and the next generator. The same generator and context
-always give the same result, so a run can be replayed. The design and most names come from Jepsen's `generator`.
+Each client has a worker. One worker at a time calls `next`, and receives a `Step` and the next generator. The same
+generator and context always give the same result, so a run can be replayed. The design comes from Jepsen.
 
 `lift` converts plain values to generators. An `Invocation` is performed once, a list runs in order, and None is
-empty. A function of the context is called for each operation until it returns None. `time_limit`, `rate` and
-`by_turns` limit and pace a generator, and accept the same values as `lift`.
+empty. A function is called with the `Context` for each operation, until it returns None.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -147,7 +146,7 @@ class _InOrder(Struct, frozen=True, kw_only=True):
 
 
 CATCH_UP_NS = 50_000_000
-"""After a delay, `rate` makes up for at most this much of the missed schedule."""
+"""If the workers fall behind, `rate` lets them catch up on at most this much time."""
 
 
 def time_limit(source: Source, span_ns: int) -> Generator:

@@ -26,7 +26,7 @@ class Effect(enum.StrEnum):
     KILLED = "killed"
     """The processes end at the injection, and do not restart before the heal."""
     SHUT_DOWN = "shut-down"
-    """Accompanies `KILLED`: the processes were asked to shut down, and exited by themselves."""
+    """Accompanies `KILLED`: the processes were asked to shut down, and exited cleanly."""
     STOP_TIMED_OUT = "stop-timed-out"
     """Accompanies `KILLED`: the processes were asked to shut down, and were killed before they finished."""
     PARTLY_KILLED = "partly-killed"
@@ -52,7 +52,7 @@ class Effect(enum.StrEnum):
     FORCED = "forced"
     """The operator overrides the system's refusal to promote."""
     SWITCHED_OVER = "switched-over"
-    """The running primary hands over to the target. A loss is permitted only if the contract allows it."""
+    """The running primary hands over to the target, in a planned switchover."""
 
 
 DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
@@ -73,7 +73,7 @@ class Stall(Struct, frozen=True, kw_only=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """One observation of whether a fault or its heal took effect, made independently of the injector."""
+    """One observation of whether a fault or its heal took effect. It must not rely on the injecting tool."""
 
     what: str
     """The observation in one line, such as "412 packets dropped n1 -> n2"."""
@@ -86,9 +86,9 @@ class Evidence(Struct, frozen=True, kw_only=True):
     cut: tuple[tuple[str, str], ...] = ()
     """The links that the fault blocks, each as source and destination."""
     remark: str = ""
-    """Extra text about this fault for the explanation of a loss, such as who carried it out."""
+    """Extra text to show when a report explains a loss, such as who performed a switchover."""
     observed_ms: int = 0
-    """How long before the end of `inject` the observation began, for example to wait for a probe to time out."""
+    """How long before `inject` returned the observation began. For example, a ping takes time to time out."""
     stall: Stall | None = None
     """How long the disk of `node` stalled its flushes."""
 
@@ -114,11 +114,11 @@ class Injection(Struct, frozen=True, kw_only=True):
     aim: str | None = None
     """The target as the scenario gave it, such as a role, before it was resolved to nodes."""
     primary: str | None = None
-    """The primary at that time, if the target depends on the primary."""
+    """The primary at the time of the injection, if the choice of the target depended on it."""
     still_primary: bool | None = True
     """Whether `primary` still reported that role. None if it did not answer."""
     candidates: tuple[str, ...] = ()
-    """The nodes whose logs were compared, if the target is the `successor`."""
+    """The nodes whose logs were compared, if the target was `successor` (a replica that is safe to promote)."""
     detail: str = ""
     effects: tuple[Effect, ...] | None = None
     """None if the fault declares no effects, and so may have done anything."""
@@ -130,15 +130,15 @@ class Injection(Struct, frozen=True, kw_only=True):
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
     compared: tuple[str, ...] = ()
-    """The nodes whose logs were compared. Set only for the operator's promotion at the end of a run."""
+    """The nodes whose logs were compared, if this is a promotion that Acked forced to end the run's outage."""
 
     def has_effect(self, *effects: Effect) -> bool:
-        """Return whether the fault declares one of these effects and was not idle."""
+        """Return whether the fault declares one of these effects. False if it is known to have done nothing."""
         return self.effects is not None and not self.idle and not set(effects).isdisjoint(self.effects)
 
     @property
     def flushes_stalled(self) -> dict[str, tuple[int, int]]:
-        """For each node, the interval in which no flush could begin and finish. It may end before the heal."""
+        """For each node, the interval in which its flushes were certainly stalled. It may end before the heal."""
         return {
             evidence.node: (self.injected_ns, until_ns)
             for evidence in self.injected

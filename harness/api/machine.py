@@ -16,7 +16,7 @@ from harness.errors import MissingError
 from harness.history.history import Time
 
 CLIENTS = "clients"
-"""The name of the harness's own end of the network."""
+"""The name of the network endpoint at which the harness and its clients run."""
 
 MACHINE = "machine"
 """The value of `UnexpectedExit.process` if the whole machine crashed."""
@@ -35,16 +35,16 @@ OnMachineLine = Callable[[str, int, bytes], None]
 
 
 class UnexpectedExit(Struct, frozen=True, kw_only=True):
-    """The exit of a supervised process that neither a fault nor `stop` caused, and that no caller waited for."""
+    """The exit of a supervised process that Acked did not cause and was not waiting for."""
 
     node: str
     process: str
     at_ns: int
-    """A machine reports CLOCK_MONOTONIC, which the run converts to the time since the history's origin."""
+    """A machine sets this to CLOCK_MONOTONIC. The harness later converts it to the time since the run began."""
     status: int
     """The exit status. A negative value is the number of a signal."""
     last_line: str = ""
-    """The line near the end of the process's output that gives the reason."""
+    """A line near the end of the process's output that explains the exit."""
     log: str = ""
     """The path of the process's log, relative to the run's directory."""
 
@@ -69,15 +69,13 @@ def _ending(status: int) -> str:
 
 
 OnUnexpectedExit = Callable[[UnexpectedExit], None]
-"""Receives each unexpected exit as soon as it is detected."""
 
 
 class ClockSample(Struct, frozen=True, kw_only=True):
     """One comparison of a machine's monotonic clock with the harness's clock.
 
     At harness time `at_ns`, the machine was ahead by `ahead_ns` ± `error_ns`. The error is half the round trip,
-    which is a strict bound (Cristian, 1989). `start` identifies the boot, because each boot resets the clock. A
-    machine is sampled after each boot before anything runs on it.
+    which is a strict bound (Cristian, 1989). `start` identifies the boot, because each boot resets the clock.
     """
 
     at_ns: int
@@ -87,13 +85,9 @@ class ClockSample(Struct, frozen=True, kw_only=True):
 
 
 OnClock = Callable[[str, ClockSample], None]
-"""Receives a machine's name and a sample of its clock."""
 
 DISK_MB = 256
-"""The default size of a machine's disk."""
-
 LOG_LIMIT_MB = 64
-"""The default size limit of a log."""
 
 LOG_CUT = "--- acked: this log is not complete"
 """The prefix of the line that marks where output is missing from a log."""
@@ -110,14 +104,13 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     log_limit_mb: int = LOG_LIMIT_MB
     """The size limit of each log and of each `Machine.get`. A log that reaches it ends with a LOG_CUT line."""
     disk_mb: int = DISK_MB
-    """The size of each machine's disk."""
     needs: frozenset[Capability] | None = frozenset()
     """The capabilities that the run's faults need, or None if unknown. A cluster need not prepare any others."""
     ports: Mapping[str, int] = {}
     """The system's TCP ports, by name. If the machines share their network with other servers, `up` and
     `Machine.start` must raise NodeError when another server listens on one of these ports."""
     on_port_conflict: Callable[[str], None] | None = None
-    """Receives the message of that NodeError if another server begins to listen on one of the ports later."""
+    """Receives an error message if another server begins to listen on one of the `ports` during the run."""
     on_line: OnMachineLine | None = None
     """Receives the standard output of all supervised processes, which is then not written to the logs."""
     on_unexpected_exit: OnUnexpectedExit | None = None
@@ -198,7 +191,7 @@ class Machine(Protocol):
         """Flush a file, or the entries of a directory. With `file_system`, flush the whole file system instead.
 
         Flush only files that you wrote yourself. Flushing the server's files could hide a loss. Never run the
-        program `sync`, because some builds of it flush the disks of all local machines. Raises NodeError.
+        program `sync` instead, because some versions flush the disks of all machines on a host. Raises NodeError.
         """
 
     @abstractmethod
@@ -254,11 +247,10 @@ class Cluster(Protocol):
     """All machines of one run and the network between them."""
 
     exposed: str = ""
-    """Why other hosts can connect to the system, if they can. Their writes would appear as data that no client
-    wrote. The value is valid after `up`."""
+    """If other hosts can connect to the system and write unexpected data, the reason why. Valid after `up`."""
 
     patience_s: float = 0.0
-    """The `Backend.patience_s` of these machines."""
+    """The extra seconds that these machines get for startup, injections and recovery, because they are slow."""
 
     @property
     def backend(self) -> str:
@@ -282,10 +274,7 @@ class Cluster(Protocol):
         """Stop all machines and remove everything that `up` created. Safe to call twice and after an error."""
 
     def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> Awaitable[bool]:
-        """Probe whether a packet gets from `source` to `target` and back.
-
-        The probe is independent of any injector. `source` may be CLIENTS.
-        """
+        """Send a test packet from `source`, which may be CLIENTS, to `target`. Return whether a reply arrives."""
 
 
 @runtime_checkable

@@ -33,10 +33,10 @@ class Observer:
         """Called when a phase begins, such as "up", "run" or "heal"."""
 
     def on_return(self, operation: Operation) -> None:
-        """Called after an operation has returned or timed out, and has been recorded."""
+        """Called after the outcome of an operation, which may be a timeout, has been recorded."""
 
     def on_injection(self, injection: Injection) -> None:
-        """Called after a change in the state of an injection has been recorded."""
+        """Called after the new state of a fault injection has been recorded."""
 
     def on_status(self, samples: tuple[StatusSample, ...]) -> None:
         """Called after the nodes were asked for their status. This never happens in a simulation."""
@@ -45,4 +45,4 @@ class Observer:
         """Called for each line that a node prints, if the system implements `System.report`."""
 
     def on_warning(self, text: str) -> None:
-        """Called for a problem that does not affect the verdict, such as a nearly full log."""
+        """Called for a problem that does not affect the verdict, such as a log file near its size limit."""

@@ -1,8 +1,7 @@
 """Declares and validates the options that a scenario gives to a plugin.
 
 A plugin declares its options as the fields of an `Options` subclass. `Options.read` uses msgspec to check the
-values against the field types, and `allowed_by` describes a type in words for error messages. The fields of
-Acked's own files are checked in the same way (see `harness.scenario.fields`).
+values against the field types.
 """
 
 import functools
@@ -36,7 +35,7 @@ class OptionField(Struct):
 
 
 class OptionSurvey(dict[str, Any]):
-    """An empty mapping that records which options a plugin reads, so listings show the real defaults."""
+    """An empty mapping that records which options a plugin reads, so that `acked list` can show them."""
 
     def __init__(self) -> None:
         self.fields: dict[str, OptionField] = {}
@@ -120,7 +119,6 @@ def allowed_by(declared: Any) -> str:
 
 @functools.cache
 def _fields(options: type[Options]) -> Mapping[str, msgspec.structs.FieldInfo]:
-    """Return the fields by the names that scenarios use."""
     return {field.encode_name: field for field in msgspec.structs.fields(options)}
 
 

@@ -6,11 +6,10 @@ A fault takes part through two optional class attributes:
         in_fuzzing = FuzzSpec()
         in_matrix = Column(variants=variants_for("primary", "all"))
 
-A fault without these attributes is injected only if a scenario names it. Its `needs` determine the backends on
-which fuzzing generates it. A third-party fault is generated only if `--fault` names it, so that installing a
-package does not change the scenario that a seed generates.
+A fault without these attributes is injected only if a scenario names it. The fuzzer generates a third-party fault
+only if `--fault` names it, so that installing a package does not change the scenario that a seed generates.
 
-A `Bug` describes a planted bug: an edit of a system's source code, and the conditions that trigger the bug.
+The matrix is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
 """
 
 from collections.abc import Callable, Mapping
@@ -24,13 +23,12 @@ from harness.api.injection import Effect
 from harness.randomness import Draws
 
 ONE = ("primary", "primary", "replica", "holder", "slowest")
-"""The single-node targets that fuzzing chooses from. The primary has double weight."""
+"""The single-node targets for fuzzing. `holder` is the replica that has confirmed the most writes."""
 
 MANY = ("all", "replicas", "majority", "minority")
-"""The multi-node targets that fuzzing chooses from."""
 
 SOON_S = (0.02, 0.1, 0.3)
-"""Crash durations that are shorter than a lease."""
+"""Downtimes that are short enough for a crashed primary to return before its lease expires."""
 
 
 class InjectionSpec(Struct, frozen=True, kw_only=True):
@@ -52,9 +50,9 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
     injection: Callable[[Draws, int], InjectionSpec] = draw_one_target
     """Generates one injection from a random source and the number of nodes."""
     covered: bool = True
-    """Contracts are expected to tolerate the fault. This is false for a disk that ignores flushes, for example."""
+    """A system's guarantees should hold under this fault. False for a disk that ignores flushes, for example."""
     crash: bool = False
-    """The fault can be injected at a crash point."""
+    """The fault can be injected at an exact point in a write, such as just before a flush."""
     operated: bool = False
     """The fault is generated only with manual failover."""
     own_target: bool = False
@@ -127,9 +125,9 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
 
 
 class KnownBadConfiguration(Struct, frozen=True):
-    """A known-bad configuration: a mode that must lose acknowledged writes in `fault_scenario`, with any settings.
+    """A mode that must lose acknowledged writes in `fault_scenario`, whatever the settings.
 
-    If the mode loses no writes, the faults were too weak to test anything, so no other mode passes the scenario.
+    If it loses none, the faults were too weak to test anything, so the scenario cannot pass in other modes either.
     """
 
     fault_scenario: str
@@ -151,9 +149,9 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     server_timeout_s: float = 0.0
     """The minimum timeout that the clients of a real database need on this backend."""
     least_timeout_s: float = 0.0
-    """The minimum for a system's longest timeout, on a backend where faults take seconds to take effect."""
+    """On a backend where faults take seconds to take effect, the system's longest timeout is raised to this."""
     rate: float | None = None
-    """A reduced rate of operations per second for such a backend."""
+    """A reduced rate of operations per second, for a slow backend."""
 
 
 BUG = "bug"

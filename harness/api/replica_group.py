@@ -3,9 +3,9 @@
 An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does the rest:
 
 1. Monitor: ask the primary for its log position several times a second, over the clients' network.
-2. Fence: if it stops answering, kill it so that it acknowledges no more writes. `leave_alone` postpones this.
-3. Choose: detach the replicas and select the one with the longest log. So many replicas must answer that every
-   acknowledged write is on at least one of them. Only replicas that have caught up with the primary are counted.
+2. Fence: if it stops answering, kill it so that it acknowledges no more writes.
+3. Choose: detach the replicas and select the one with the longest log. This waits until enough caught-up replicas
+   answer to be sure that one of them has every write that the replication mode guarantees.
 4. Promote that replica.
 5. Rejoin: replicas whose log is a prefix of the new primary's log follow it. All other nodes are cloned again.
 
@@ -46,10 +46,10 @@ class ReplicatedServer(Protocol):
         """End all processes of the server at once, even paused ones. Do nothing if none runs."""
 
     async def clone(self, primary: Machine) -> None:
-        """Give the stopped server a copy of the primary's data, or no data if it fetches its own copy."""
+        """Copy the primary's data to the stopped server, or only erase its data if it fetches its own copy."""
 
     async def position(self) -> int:
-        """Return the end of the log that the server would have if promoted. Take at most about a second."""
+        """Return the log position that the server would have if promoted. Must answer within about a second."""
 
     async def detach(self) -> None:
         """Stop receiving from the old primary, so that the position no longer changes."""
@@ -74,9 +74,8 @@ class Demotable(Protocol):
 class _Member:
     """One node, and the task that brings it into its role.
 
-    An idle marker process runs next to the server, and faults kill or pause it together with the server. The
-    marker tells the group whether a fault is active on the machine. It also makes the engine treat the node as up
-    while the server is stopped for cloning.
+    An idle marker process runs next to the server, and faults kill or pause both. If the group itself stops the
+    server for cloning, the marker keeps running, so neither the group nor the engine considers the node down.
     """
 
     def __init__(self, server: ReplicatedServer) -> None:
@@ -138,7 +137,6 @@ class _Member:
         await self.server.detach()
 
     async def hand_over(self, successor: "_Member") -> int:
-        """Demote the server, wait until the successor has all its log, and return that position."""
         process, self._process = self._process, None  # if `demote` shuts the server down, the node stays up
         try:
             async with asyncio.timeout(WAIT_S):
@@ -170,7 +168,7 @@ class _Member:
             await self.server.clone(primary.machine)
             self.log_start = await primary.reach(0)
             self.needs_clone = False
-            await self._outlast_pause()  # a pause does not stop the processes that start after it
+            await self._outlast_pause()  # a server that started during a pause fault would escape the pause
         await self.launch(primary.machine)
         await self.reach(0)
         if self is primary:
@@ -181,7 +179,7 @@ class _Member:
         self.caught_up = not self.needs_clone
 
     async def _outlast_pause(self) -> None:
-        while isinstance(self.machine, Pausable) and await self.machine.stopped():  # noqa: ASYNC110 - no event
+        while isinstance(self.machine, Pausable) and await self.machine.stopped():  # noqa: ASYNC110 - must poll
             await asyncio.sleep(_RETRY_S)
 
     async def reach(self, wanted: int) -> int:
@@ -207,8 +205,8 @@ class ReplicaGroup:
     """Manages a primary and its replicas.
 
     An adapter delegates its methods `start`, `form`, `promote`, `compare` and `disconnect` to the group. The first
-    server is the initial primary. If the contract's failover is automatic, the group replaces a primary that has
-    not answered for `silence_s`. Clients connect to the node `primary`. `epoch` increases with each promotion.
+    server is the initial primary. If `contract` specifies automatic failover, the group replaces a primary that
+    has not answered for `silence_s`. Clients connect to the node `primary`. `epoch` increases with each promotion.
     """
 
     OPERATOR: Final = "Acked's operator"
@@ -295,7 +293,7 @@ class ReplicaGroup:
             self._members[node].left_alone = True
 
     async def detach(self, replicas: Iterable[str]) -> None:
-        """After `leave_alone` of the primary, detach the replicas so that no log grows after the comparison."""
+        """Detach the replicas so that their logs can be compared. Call `leave_alone` for the primary first."""
         async with self._lock:
             if self._members[self.primary].left_alone:
                 await together(self._members[node].detach() for node in replicas)
@@ -351,7 +349,7 @@ class ReplicaGroup:
             epoch = self.epoch
             try:
                 async with asyncio.timeout(self._silence_s):
-                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - counts as no answer
+                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - treat it as unresponsive
                         await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)
             except TimeoutError:
@@ -402,7 +400,6 @@ class ReplicaGroup:
                 self._join(*self._members.values())
 
     async def _positions(self, replicas: Iterable[str], *, detach: bool) -> dict[str, int]:
-        """Return the positions of the replicas that answer and have not diverged."""
 
         async def ask(name: str) -> tuple[str, int | None]:
             server = self._members[name].server

@@ -1,10 +1,8 @@
-"""Decides when a cluster needs an operator, and lists the operator's steps.
+"""Decides when a cluster needs an operator, and lists the operator's steps (the runbook).
 
-If the remaining nodes meet the contract's requirements for an election, the cluster must elect a primary without
-help. The run and the liveness checker both use this module, so they agree on whether an operator was needed.
-
-A node whose disk was affected by a fault does not count in an election until its `NodeStatus.counts` is true
-again.
+The contract, which describes the guarantees of the replication mode, says which nodes an election needs. If those
+nodes remain, the cluster must elect a primary without help. A node whose disk was affected by a fault counts only
+after the system reports that its log is reliable again (`NodeStatus.counts`).
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -21,10 +19,7 @@ STEPS = (
 """What the operator does if the cluster cannot elect a primary."""
 
 PROMOTE = "promote"
-"""The fault name of a promotion, by the runbook or by a scenario."""
-
 POWER_CUT = "power-cut"
-"""The fault name of a scenario's `final_power_cut`."""
 
 DESTROYS_DATA = (Effect.DISK_LOST, *UNRELIABLE_DISK)
 """The effects that may destroy all of a node's data."""
@@ -39,7 +34,7 @@ def reason(
 ) -> str | None:
     """Return why a cluster without a primary needs an operator, or None if it must elect a primary by itself.
 
-    `events` are the node events so far. `counted` are the nodes whose `NodeStatus.counts` is true.
+    `events` are what the nodes have reported so far. `counted` are the nodes whose `NodeStatus.counts` is true.
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator can promote a node"

@@ -46,7 +46,7 @@ class ServerOptions(PortOptions, frozen=True):
 
 
 def server_parameters(options: ServerOptions, reserved: Collection[str]) -> dict[str, Parameter]:
-    """Return the setting `parameters`. Raises SettingError for a `reserved` name, which only the adapter sets."""
+    """Return the setting `parameters`. Raises SettingError if it contains a name that is `reserved`."""
     for name, value in options.parameters.items():
         check_parameter(str(name), value, reserved)
     return dict(options.parameters)
@@ -93,7 +93,7 @@ def timeout_s(
 def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
 ) -> Timeout:
-    """Return one of the `parameters` as a `Timeout`, however its name is spelled. Raises SettingError."""
+    """Return a parameter as a `Timeout`. Case, `-` and `_` in its name do not matter. Raises SettingError."""
     spelled = (
         each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
     )
@@ -129,7 +129,7 @@ async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
 async def write_file(machine: Machine, path: str, text: str) -> None:
     """Write a file so that it survives a power cut. Other files are not flushed, as that would hide losses."""
     if (await machine.run(["cmp", "-s", "-", path], stdin=text.encode())).returncode == 0:
-        return  # on ext4, even this flush would make the directory entries of the server's files durable
+        return  # the file is unchanged, and on ext4 a flush would also make the server's new files durable
     await output_of(machine, "mkdir", "-p", str(PurePosixPath(path).parent))
     await output_of(machine, "dd", f"of={path}", "conv=fsync", stdin=text.encode())
 

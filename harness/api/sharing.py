@@ -1,4 +1,4 @@
-"""A cache for values that the runs of one command can share, such as an initialized database.
+"""A cache for values that the test runs of one `acked` command can share, such as an initialized database.
 
 Each run has its own process, so the values are stored as files in a private temporary directory that is removed
 when the command ends. A full disk is not an error, because each run can also compute the values itself.

@@ -34,12 +34,11 @@ MOST_ADVANCED = "most-advanced"
 LEAST_ADVANCED = "least-advanced"
 """The fault target that selects the replica with the least data."""
 OPERATOR_WAITS = "the operator waits for"
-"""The start of the error message that is used when no replica is a safe `SUCCESSOR`."""
+"""The start of the error message for the case that no replica is safe to promote."""
 SUCCESSOR = "successor"
 """The fault target that selects a replica which can safely replace a primary whose disk is intact."""
 
 STATUS_S = 3.0
-"""The timeout of `System.status`."""
 
 
 class SystemConfig(Struct, frozen=True, kw_only=True):
@@ -70,7 +69,7 @@ class Role(enum.StrEnum):
 
 
 class NodeStatus(Struct, frozen=True, kw_only=True):
-    """A node's current view of itself. Only `role` is required. Leave an offset None if the system lacks it."""
+    """A node's current view of itself. Only `role` is required. Leave offsets None if the system has none."""
 
     role: Role
     epoch: int = 0
@@ -86,7 +85,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
     counts: bool | None = None
     """Whether an election may rely on the node's log. This is false after its disk was wiped, for example."""
     joining: tuple[str, ...] = ()
-    """The nodes, possibly including this one, that have no offset while still fetching or loading data."""
+    """The nodes that are still fetching or loading data and have no offset yet. May include this node."""
     awaited: tuple[str, ...] = ()
     """On a primary: the specific replicas that must confirm a write. Empty if any replica will do."""
     needs_operator: bool = False
@@ -114,9 +113,7 @@ class ServerOrigin(Struct, frozen=True, kw_only=True):
     source: str
     """Where the binary came from, such as a package."""
     program: str
-    """The path of the binary on the machine."""
     sha256: str
-    """The hash of the binary."""
     package_sha256: str | None = None
     """The hash of the package, if Acked downloaded it."""
 
@@ -138,7 +135,7 @@ class Client(Protocol):
     - `get(key)` reads as an application would. It must fail on a node that cannot answer for the primary.
     - `cas(key, old, new)` returns whether it changed the value.
     - `increment(key, by)` returns the new value.
-    - `txn([(f, key, value), ...])` runs the steps as a transaction, and returns them with the value of each `get`.
+    - `txn([(f, key, value), ...])` runs the list as a transaction, and returns it with each `get`'s value set.
     - `peek(keys)` returns this node's values, even if stale. If the client has `txn`, they must be one snapshot.
     - `get_within(key, max_lag_ms)` reads from this node, and fails if the node may lag by more than `max_lag_ms`.
     """
@@ -220,7 +217,7 @@ class System(Plugin):
     """The size of each machine's disk in MiB, unless the scenario sets one."""
 
     key_bytes: int = 0
-    """A key length in bytes that the system accepts. `disk-fills` pads keys to it to fill the disk sooner."""
+    """A key length in bytes that the system accepts. Acked pads keys to this length when it must fill a disk."""
 
     async def setup(self, cluster: Cluster) -> None:
         """Prepare the machines. Called once, before any node starts. `self.machines` is available from here on."""
@@ -241,14 +238,14 @@ class System(Plugin):
     """The class of the clients. If set, Acked rejects a workload with unsupported operations before the run."""
 
     reusable_clients: bool = False
-    """Whether a client remains usable after a timeout has canceled its call. `keep_clients` requires this."""
+    """Whether a client remains usable after a timeout. The scenario field `keep_clients` requires this."""
 
     async def route(self, turn: int, current: str | None) -> str:
         """Return the node that receives a client's next operation. Not called if the workload names a node.
 
         `current` is the node that answered the client's last operation, if any. `turn` is the client's number plus
-        the number of its failed operations; use it to spread clients over the nodes. By default, a client stays on
-        its node until an operation fails or the node is no longer primary, and then moves to the newest primary.
+        the number of its failed operations; use it to spread clients over the nodes. By default, a client keeps
+        its node until an operation fails or the node is no longer primary. It then moves to the newest primary.
         """
         statuses = self._last_statuses
         if current in statuses and statuses[current].role is Role.PRIMARY:
@@ -281,9 +278,8 @@ class System(Plugin):
     async def switch_over(self, node: str) -> None:
         """Make the running primary hand over to `node`, following the system's documented procedure.
 
-        Raise OperationFailed if the primary certainly kept its role, and NodeError if the outcome is unknown. No
-        write may be lost unless the contract has `lossy_switchover`. Without this method, Acked tests no
-        switchover.
+        Raise OperationFailed if the primary certainly kept its role, and NodeError if the outcome is unknown.
+        Without this method, Acked tests no switchover.
         """
         raise NotImplementedError
 
@@ -303,13 +299,12 @@ class System(Plugin):
 
         Only the sign matters. Count every entry that a node would keep if it were promoted, even if the entry is
         not applied yet. Either node may be the old primary. Raise NodeError if a node does not answer. Without
-        this method, Acked compares `NodeStatus.flushed`, and never promotes a node to recover at the end of a
-        run.
+        this method, Acked compares `NodeStatus.flushed`, and never promotes a node to end a run's final outage.
         """
         raise NotImplementedError
 
     operations: Mapping[str, Collection[Effect]] = {}
-    """The adapter's methods that the fault `operate` may call, each with its effects. `()` permits no loss.
+    """The methods that the fault `operate` may invoke, each with its effects. With `()`, no loss is permitted.
 
     Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
     mapping from each affected node to such a sentence. It raises OperationFailed if it certainly changed nothing.
@@ -340,8 +335,8 @@ class System(Plugin):
         return ()
 
     unsafe_settings: tuple[str, ...] | None = None
-    """The settings that can execute code. Checking a recorded run that uses one requires `--trust`. None means all
-    settings. Set this on the class."""
+    """The settings that can execute code, or None if all can. Set this on the class. A user must pass `--trust` to
+    check a recorded run that uses such a setting."""
 
     # Additional evidence
 
@@ -355,14 +350,14 @@ class System(Plugin):
     def report(self, node: str, line: bytes, origin_ns: int) -> NodeEvent | None:
         """Convert a line of a node's standard output to a `NodeEvent`, or return None to ignore the line.
 
-        Node events let Acked track every copy of a write. A node must print each event before it acts on it. The
-        time of an event is the node's CLOCK_MONOTONIC minus `origin_ns`. Without this method, Acked relies on
-        status samples and on the injected faults.
+        Node events, such as "stored entry 5" or "was elected", let Acked track every copy of a write. A node must
+        print each event before it acts on it. An event's time is the node's CLOCK_MONOTONIC minus `origin_ns`.
+        Without this method, Acked relies on status samples and on the injected faults.
         """
         raise NotImplementedError
 
     async def identity(self, node: str) -> str:
-        """Return a string that changes when another server takes over the endpoint, but not at a restart.
+        """Return a string that changes when another server takes over the endpoint. A restart must not change it.
 
         Raise NodeError while no server accepts writes. Without this method, Acked skips `failover-command`.
         """
@@ -371,28 +366,26 @@ class System(Plugin):
     # Used by `acked verify` and `acked fuzz`. Set these on the class.
 
     fault_scenarios: Mapping[str, CustomFaultScenario] = {}
-    """Additional fault scenarios for the matrix, by name. They cannot replace built-in scenarios."""
+    """Additional fault scenarios for `acked verify`, by name. They cannot replace built-in scenarios."""
 
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()
-    """Known-bad configurations: modes that must lose writes in a scenario before any other mode can pass it."""
+    """Modes that must lose writes in a given scenario, to show that its faults are strong enough."""
 
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
 
     planted_bugs: Mapping[str, Bug] = {}
-    """The bugs that the system plants when the setting `bug` names one."""
+    """The deliberate bugs that the setting `bug` can enable, to test that Acked finds them."""
 
     crash_settings: Mapping[str, Any] = {}
     """Settings that make a short run allocate new disk space quickly, for the scenario with a full disk."""
 
     probe_settings: Mapping[str, Any] = {}
-    """Settings for the probe. If the client has its own timeout, they must raise it to ten seconds."""
+    """Settings for the probe, a run that stalls flushes. They must raise any client timeout to ten seconds."""
 
     simulated_program: str = ""
-    """The module that `start` runs, if the system can be simulated. `sim` supports only the reference store.
-
-    Acked does not sample statuses in a simulation, so such a system must override `route` or `routed_client`.
-    """
+    """The module that `start` runs, if the backend `sim` can simulate the system. Such a system must override
+    `route` or `routed_client`, because their defaults need status samples, which a simulation lacks."""
 
     @staticmethod
     def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
@@ -416,11 +409,11 @@ class ConfigurableSystem(System):
     @staticmethod
     @abstractmethod
     def read_config(files: Sequence[Path]) -> Configuration:
-        """Read the files and their includes. Later files win. A UsageError must not quote their text."""
+        """Read the files and their includes. Later files take precedence. Errors must not quote their contents."""
 
     @abstractmethod
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Also return the settings that Acked needs. Raise UsageError if the server would reject the files."""
+        """Like `System.settings`, plus those that Acked needs. Raise UsageError for an invalid configuration."""
 
     @abstractmethod
     def deployment(self) -> Deployment:
@@ -428,7 +421,7 @@ class ConfigurableSystem(System):
 
     @abstractmethod
     async def which_release(self, node: str) -> str:
-        """Describe the version that rejected a file, and how to use another. Return "" if no server was found."""
+        """Say which server version rejected a file, and how to select another. Return "" if there is no server."""
 
     @abstractmethod
     def risks(self) -> Iterable[Risk]:
@@ -469,8 +462,8 @@ async def database_pids(system: System, machine: Machine, *, kill: bool = False)
 
 
 async def wait_for_roles(system: System) -> None:
-    """Wait until every node has a role and none is joining. At startup, `ready_s` limits the wait."""
-    while await find_unready(system):  # noqa: ASYNC110 - only a request shows the change
+    """Wait until every node has a role and none is joining. The caller must limit the wait."""
+    while await find_unready(system):  # noqa: ASYNC110 - the nodes must be polled
         await asyncio.sleep(0.1)
 
 

@@ -11,20 +11,19 @@ from harness.history.history import Invocation, Operation, Outcome
 from harness.plugins import Plugin
 
 Element = tuple[str, int]
-"""The (key, value) of one write. It is unique within the run, so a read proves that the write survived."""
+"""The (key, value) of one write. It is unique within the run, so a read that returns it identifies the write."""
 
 COUNTER = "counter-"
 """The prefix of counter keys. Their values are sums, not unique elements."""
 
 WAITS = 3
-"""How often the harness waits for a successful write: at the start, after the last heal, and until writes are no
-longer degraded."""
+"""A run waits for a successful write three times: at the start, after the last heal, and for full replication."""
 
 MOST_ATTEMPTS = 100
-"""The number of writes reserved for one wait. The attempts are spread over the whole wait."""
+"""The number of writes that the harness may attempt during one such wait."""
 
 RESERVED = WAITS * MOST_ATTEMPTS
-"""The number of writes that the harness takes from the workload before the clients start."""
+"""The number of writes that the harness takes from the workload for these attempts, before the clients start."""
 
 
 class Workload(Plugin):
@@ -39,7 +38,7 @@ class Workload(Plugin):
     """The minimum number of clients, for a workload that assigns operations to particular clients."""
 
     needed_checker: str | None = None
-    """The name of a checker that must check the run. Otherwise the run is inconclusive."""
+    """The name of a checker without which a run of this workload is inconclusive."""
 
     checkers: tuple[str, ...] | None = None
     """The checkers to use, if the built-in checkers do not understand the workload's operations."""
@@ -65,7 +64,7 @@ class Workload(Plugin):
         """Return the operations that read all `keys` from `node` at the end of a run."""
 
     def malformed(self, operation: Operation) -> str | None:
-        """Describe why a recorded operation is malformed, or return None. Checkers would fail on such a record."""
+        """Return why a recorded operation is too malformed to be checked, or None if it is valid."""
         return None
 
 
@@ -89,7 +88,7 @@ def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple
 
 
 def is_final_read(operation: Operation, *, node: str | None, stopped_ns: int) -> bool:
-    """Return whether the operation is a successful final read of `node`."""
+    """Return whether the operation successfully read the state of `node` after the clients had stopped."""
     return (
         operation.f == "peek"
         and node is not None

@@ -3,14 +3,13 @@
 Operations are translated to the maps that Knossos, Elle and elle-cli expect:
 
     put k v                  :write [k v]
-    get k                    :read [k nil], answered [k v]
+    get k                    :read [k nil], which returns [k v]
     cas k old new            :cas [k [old new]]; a mismatch becomes :fail
     add k v, append k v      :add [k v], :append [k v]
     increment k v            :add [k v]
     txn [[append k v] …]     :txn [[:append k v] [:r k nil] …]
 
-Keys follow the convention of `jepsen.independent`. Other operations keep their names, and have their arguments
-as the value.
+Keys follow the convention of `jepsen.independent`. Any other operation is exported under its own name.
 """
 
 import re
@@ -34,7 +33,6 @@ FORMATS: Mapping[str, Callable[[Mapping[str, Any]], bytes]] = {
     "edn": _edn_line,
     "json": msgspec.json.Encoder(enc_hook=str).encode,  # a keyword becomes a string
 }
-"""The function that formats one map, by the name of the format."""
 
 
 def export(history: History, path: Path, target: str) -> None:
@@ -60,7 +58,6 @@ _KEYED = frozenset({"put", "get", "cas", "add", "append", "increment"})
 _MICRO: Mapping[str, str] = {"get": "r", "put": "w"}
 _TRANSACTION = "txn"
 _NAME = re.compile(r"[\w.*+!?$%&=<>/-]+", re.ASCII)
-"""The names that can be keywords. Other names are written as strings."""
 
 
 def invocation(operation: Operation) -> dict[str, Any]:
@@ -89,7 +86,6 @@ def _map(operation: Operation, kind: str, value: Any) -> dict[str, Any]:
 
 
 def _is_keyed(operation: Operation) -> bool:
-    """Return whether the key is a separate first argument, as it is in the standard operations."""
     return operation.f in _KEYED and (len(operation.args) > 1 or operation.f == "get")
 
 

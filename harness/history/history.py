@@ -1,7 +1,6 @@
-"""The history of a run: every operation that a client called, with its times and its outcome.
+"""The history of a run: every operation that a client invoked, with its times and its outcome.
 
-All times are monotonic nanoseconds since the run's `Origin`, as measured by its `Clock`. The UTC time of the
-origin is used only for display. `harness.history.reader` reads a history from a file.
+All times are monotonic nanoseconds since the run's `Origin`. The UTC time of the origin is only for display.
 """
 
 import datetime
@@ -121,10 +120,7 @@ class Origin(Struct, frozen=True, kw_only=True):
 
     @property
     def unix_ms(self) -> int | None:
-        """The origin in milliseconds since 1970, or None if no real clock was read.
-
-        Simulations begin in the year 2000.
-        """
+        """The origin in milliseconds since 1970, or None for a simulation. Simulations begin in the year 2000."""
         try:
             moment = datetime.datetime.fromisoformat(self.utc)
         except ValueError:
@@ -148,7 +144,7 @@ class Clock:
 
 
 OUTCOMES: tuple[Outcome, ...] = (Outcome.OK, Outcome.FAIL, Outcome.INFO)
-"""Maps the integer codes OK, FAIL and INFO, which are used in arrays, to outcomes."""
+"""The outcome for each of the integer codes OK, FAIL and INFO, which numpy arrays use."""
 
 OK, FAIL, INFO = range(3)
 
@@ -166,7 +162,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
     def of(
         operations: Iterable[Operation], *, origin: Origin | None = None, truncated: bool = False
     ) -> "History":
-        """Build a history from records in any order. Returns at the same instant keep the given order."""
+        """Build a history from operations in any order. Those that returned at the same time keep their order."""
         given = list(operations)
         returned = sorted((op for op in given if op.return_ns is not None), key=attrgetter("return_ns"))
         pending = sorted((op for op in given if op.return_ns is None), key=attrgetter("call_ns"))
@@ -192,7 +188,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [op for op in self if op.f in names and op.outcome is Outcome.OK]
 
     def others(self, *names: str) -> Mapping[str, int]:
-        """Count the operations with any other name that may have taken effect, by name."""
+        """Count the operations that did not fail, by name, leaving out the given names."""
         return Counter(op.f for op in self if op.f not in names and op.outcome is not Outcome.FAIL)
 
     def with_ids(self, ids: Iterable[int]) -> list[Operation]:
@@ -201,7 +197,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [self.operations[row] for row in sorted(rows)]
 
     def until(self, time_ns: int) -> "History":
-        """Return the operations called before `time_ns`. Those that succeeded then or later become INFO."""
+        """Return the operations invoked before `time_ns`. Those that succeeded only at or after it become INFO."""
 
         def as_known_then(op: Operation) -> Operation:
             late = op.outcome is Outcome.OK and op.return_ns is not None and op.return_ns >= time_ns

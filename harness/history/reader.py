@@ -51,7 +51,6 @@ def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation
 
 
 def _begin(line: Line, call_ns: int) -> Operation:
-    """Return an operation that has not returned yet. Raises ValueError if the line is not a valid call."""
     if line.process is None or line.f is None:
         raise ValueError("a call needs the fields `process` and `f`")
     if call_ns < 0:
@@ -67,7 +66,6 @@ def _begin(line: Line, call_ns: int) -> Operation:
 
 
 def _complete(call: Operation, line: Line, mask: Callable[[str], str]) -> Operation:
-    """Return the operation with its outcome. Raises ValueError if the line is not a valid return."""
     if line.return_ns is None or line.outcome is None:
         raise ValueError("a return needs the fields `return` and `outcome`")
     if line.return_ns < call.call_ns:

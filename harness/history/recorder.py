@@ -5,8 +5,8 @@ and results must be JSON values. `harness.history.reader` reads tuples and sets 
 
 A background thread (`Spool`) writes the lines, so that a slow disk does not delay the clients. A line reaches the
 kernel within `FLUSH_S`. It then survives a crash of the harness, but not a crash of the host, because nothing is
-fsynced. After a write error, such as a full disk, nothing more is written to the file and the next append raises.
-Therefore only the last line of a file can be incomplete.
+fsynced. After a write error, such as a full disk, nothing more is written to the file, so only its last line can
+be incomplete.
 """
 
 import threading
@@ -26,7 +26,7 @@ FLUSH_S = 0.05
 """How long a line may wait in memory."""
 
 MOST_PENDING = 50_000
-"""If this many lines of a file wait in memory, the thread that appends writes them itself."""
+"""When this many lines of a file are waiting, `append` writes them itself instead of leaving them to `Spool`."""
 
 
 class LineFile:
@@ -242,5 +242,4 @@ class Recorder:
 
 
 def _text(error: str) -> str:
-    """Escape the characters that UTF-8 cannot encode."""
     return error.encode("utf-8", "backslashreplace").decode()

@@ -1,7 +1,7 @@
 """The records in `batch.json`, the result of a command that performs many runs (a batch).
 
-`--json` prints this result, and all reports of a batch are generated from it. A suite of tests that needs more
-fields subclasses `BatchResult` and `TestCaseResult`.
+`--json` prints this result, and all reports of a batch are generated from it. A command that needs more fields
+subclasses `BatchResult` and `TestCaseResult`. A finding is a problem that a checker reported.
 """
 
 import enum
@@ -76,7 +76,7 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     """The number of runs whose own state equals `state`."""
     seconds: float = 0.0
     example: RunSummary | None = None
-    """One of those runs. A known finding is omitted from it if the finding would hide another cause."""
+    """One of those runs. Findings that the user has marked as known are omitted if the run also has others."""
 
 
 class Counterexample(Struct, frozen=True, kw_only=True):
@@ -96,7 +96,7 @@ class Counterexample(Struct, frozen=True, kw_only=True):
 
 
 class BatchFinding(Struct, frozen=True, kw_only=True):
-    """All violations in a batch that have the same cause key and the same system.
+    """All violations in a batch that have the same cause, identified by `key`, and the same system.
 
     `runs` counts the runs with this finding, `seeds` lists the first few of their seeds, and `example` is one of
     them. `lost` is the total of lost writes in the runs in which this finding caused a loss.
@@ -141,10 +141,10 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):
-    """The measurement of the probe that ran in `directory`. `title` names its mode.
+    """The result of a probe, a run that measures which copies the system waits for. `title` names the mode.
 
-    If the scenario `replicas-down` also ran, `without_replicas` describes whether the primary stopped waiting for
-    its replicas, and `gave_up_s` is the time after which it did.
+    If the scenario `replicas-down` also ran, `without_replicas` says whether the primary stopped waiting for its
+    replicas, and `gave_up_s` says after how many seconds.
     """
 
     title: str
@@ -205,7 +205,6 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     left_out: tuple[str, ...]
     """The options in the user's files that were not passed to any server."""
     cluster: tuple[str, ...] = ()
-    """A description of the tested nodes."""
     warnings: tuple[str, ...] = ()
     """The settings that may make the user's servers less safe than the tested servers."""
 

@@ -1,14 +1,13 @@
 """Records the node events of a run, and reads them back with their times converted to the harness's clock.
 
-Each line of a node's standard output is written to `evidence/<node>.jsonl` with its arrival time. The files are
-not on the machines, so wiping a disk destroys no evidence. After the run, the adapter converts the lines to
-events. If any file reaches its size limit, the run is checked without node events, because a missing event could
-change the verdict in either direction.
+A node event is a line in which a node reports a change to its log or its role. Each line of a node's standard
+output is written to `evidence/<node>.jsonl` with its arrival time. The files are not on the machines, so wiping a
+disk destroys no evidence. After the run, the system's adapter parses the lines. If any file reaches its size
+limit, the run is checked without node events, because a missing event could change the verdict.
 
 Each `ClockSample` bounds the offset between a machine's clock and the harness's clock at one moment. Clocks drift,
 so the bound widens with the distance from the sample, and the conversion uses the sample with the narrowest bound.
-A reboot resets the machine's clock, so each boot is aligned separately. An event belongs to the boot during which
-it arrived.
+A reboot resets the machine's clock, so each boot is aligned separately.
 """
 
 from bisect import bisect_left, bisect_right
@@ -70,8 +69,8 @@ class EvidenceRecorder:
     """Records each node's lines and clock samples between `start` and `close`.
 
     `take` and `take_clock` are callbacks for the cluster and never raise. The first write error is stored in
-    `error`. `warn` is called when a file is nearly full and when it is full. `cut` lists the nodes with full
-    files.
+    `error`. `warn` is called when a file is nearly full, and again when it is full. `cut` lists the nodes whose
+    files are full.
     """
 
     def __init__(self, *, limit_mb: int = LOG_LIMIT_MB, warn: Callable[[str], None] = lambda _: None) -> None:
@@ -127,7 +126,6 @@ class EvidenceRecorder:
             self.error = self.error or error
 
     def _has_room(self, node: str, size: int) -> bool:
-        """Count `size` more bytes for a node, warn if necessary, and return whether they fit."""
         limit, before = self._limit_mb << 20, self._sizes[node]
         after = self._sizes[node] = before + size
         if after > limit:
@@ -218,8 +216,8 @@ class Alignment:
     def of(self, shown_ns: int) -> tuple[int, int]:
         """Return the harness's time at which the machine's clock showed `shown_ns`, and its error. O(log n).
 
-        Adjacent samples contradict each other if the machine was suspended or its clock was changed. The error
-        of a reading between two such samples is the full difference of their offsets.
+        Adjacent samples disagree if the machine was suspended or its clock was changed between them. The error of
+        a reading in that interval is the full difference between their offsets.
         """
         index = bisect_left(self._shown_ns, shown_ns)
         near = range(max(0, index - _NEAREST), min(len(self._samples), index + _NEAREST))

@@ -1,7 +1,7 @@
 """Gives the analysis and the reports access to everything in a run's directory, through the class `Recording`.
 
-This module also writes and reads the run's file of injections. Each change to an injection appends a JSON line,
-and the last line for an injection is its final state.
+This module also writes and reads the log of fault injections. Each change to an injection appends a JSON line, and
+the last line for an injection is its final state.
 """
 
 import contextlib
@@ -33,8 +33,8 @@ from harness.scenario.scenario import FaultStep, Scenario, files_named
 class Recording:
     """The directory of one run. Each part is loaded or built on first use, and then cached.
 
-    A caller that already has the scenario, the system or the workload passes it in. Reading a part raises
-    DamagedError if its file is damaged. Building a part raises UsageError or PluginError if that fails.
+    The arguments after `directory` are optional, and save loading those parts again. Accessing a part raises
+    DamagedError if its file is damaged, and UsageError or PluginError if its plugin cannot be created.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class Recording:
 
     @cached_property
     def mask(self) -> Mask:
-        """Masks secrets, including those of the scenario if the directory has a readable one."""
+        """The `Mask` that hides secrets, including those in the scenario if the scenario can be read."""
         try:
             return Mask(self.scenario)
         except (UsageError, DamagedError):
@@ -89,7 +89,7 @@ class Recording:
 
     @property
     def has_history(self) -> bool:
-        """Whether the run began. If it did not, it has no history, injections or node events."""
+        """Whether the run got far enough to record a history, injections and events from the nodes."""
         return (self.directory / HISTORY_FILE).exists()
 
     @cached_property
@@ -99,7 +99,7 @@ class Recording:
 
     @property
     def steps(self) -> list[FaultStep]:
-        """The scenario's fault steps that the backend did not skip. The index is the id of the injection."""
+        """The scenario's fault steps that the backend did not skip. A step's index is the id of its injection."""
         left_out = self.state.left_out if self.state else {}
         return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
 
@@ -110,7 +110,7 @@ class Recording:
 
     @cached_property
     def reports(self) -> node_events.RecordedEvents:
-        """The events that the nodes reported. The secrets in their reasons are masked."""
+        """What the nodes reported about their logs and roles, with secrets masked."""
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
         reported = node_events.read(

@@ -26,8 +26,8 @@ class RootCause(Struct, frozen=True, kw_only=True):
     checker: str
     clause: str = ""
     key: str
-    """Identifies the cause as "checker/clause/shape" (see `Diagnosis`); the last parts are optional. The key does
-    not depend on seeds, node names or times, so it can group the findings of different runs."""
+    """Identifies the cause as "checker/violated rule/kinds of explanation steps". The last two are optional. The
+    key does not depend on seeds, node names or times, so it can group the findings of different runs."""
     title: str
     """What went wrong."""
     sentence: str = ""
@@ -40,13 +40,12 @@ class RootCause(Struct, frozen=True, kw_only=True):
     injections: tuple[int, ...] = ()
     """The ids of the relevant injections, the most important first."""
     operation: int | None = None
-    """The id of the operation that the steps are about."""
+    """The id of the operation that the explanation in `steps` describes."""
     operations: Ids = ""
-    """The affected operations."""
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
     lost_write: int | None = None
-    """The id of one of those writes. It differs from `operation` if the steps are about a write that survived."""
+    """The id of one lost write. It differs from `operation` if `steps` describes a write that survived."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
 
@@ -57,7 +56,7 @@ def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
 
 
 def format_ids(ids: Iterable[int]) -> str:
-    """Format ids as ranges, such as "4-9,11". Negative ids, which stand for initial contents, are omitted."""
+    """Format ids as ranges, such as "4-9,11". Negative ids stand for a key's initial value, and are omitted."""
     found = {each for each in ids if each >= 0}
     firsts = sorted(each for each in found if each - 1 not in found)
     lasts = sorted(each for each in found if each + 1 not in found)
@@ -91,7 +90,7 @@ class Latency(Struct, frozen=True, kw_only=True):
 
 
 class InjectionStatistics(Struct, frozen=True, kw_only=True):
-    """Statistics of the writes that clients called during a named injection.
+    """Statistics of the writes that clients invoked during a fault injection that the scenario has named.
 
     A write counts as `acknowledged` only if its answer also arrived during the injection.
     """
@@ -120,8 +119,8 @@ class Outage(Struct, frozen=True, kw_only=True):
 class Saturation(Struct, frozen=True, kw_only=True):
     """A period in which the harness, rather than the system, limited the rate of operations.
 
-    For `seconds`, the clients called `rate` operations per second, and their thread received the fraction `cpu` of
-    one CPU. The thread spent nearly all of the remaining time waiting for a CPU.
+    For `seconds`, the clients invoked `rate` operations per second. Their thread ran for the fraction `cpu` of
+    that time, and waited for a CPU for nearly all the rest.
     """
 
     seconds: float
@@ -135,17 +134,17 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     proved: int = 0
     """The number of faults with evidence of both their injection and their heal."""
     skipped: tuple[str, ...] = ()
-    """The faults that were never injected, or that were replaced by their fallback."""
+    """The faults that were never injected, or for which the scenario's fallback fault was injected instead."""
     idle: tuple[str, ...] = ()
-    """The faults that had nothing to act on."""
+    """The faults that had no effect, such as a kill on a node that was already down."""
     unproved: tuple[str, ...] = ()
     """The faults that lack evidence of their injection or their heal."""
     waited: bool = False
-    """No replica was safe to promote, so the operator waited for the old primary. That promotion is in no list."""
+    """A promotion was omitted because no replica was safe to promote. The lists above do not include it."""
 
 
 class PreconditionResult(Struct, frozen=True, kw_only=True):
-    """Whether a run met one of its scenario's preconditions."""
+    """Whether a run met one precondition: something that must happen for the scenario to test anything."""
 
     that: str
     """The name of the precondition."""
@@ -173,11 +172,11 @@ class RunResult(Struct, frozen=True, kw_only=True):
     version: str = ""
     """The version that the server reported; empty if it reported none."""
     server: ServerOrigin | None = None
-    """Where the server of the first primary came from; None if the system does not know."""
+    """Where the initial primary's server binary came from, if known."""
     settings: tuple[ServerSetting, ...] = ()
     """The initial primary's settings that affect durability, and the settings that Acked itself needs."""
     guarantee: Guarantee | None = None
-    """What the scenario demands beyond the contract of the mode."""
+    """What the scenario demands beyond the guarantees of the replication mode."""
     backend: str = ""
     clients_s: float = 0.0
     """How long the clients worked; virtual time in a simulation."""
@@ -186,8 +185,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     failed_operations: int = 0
     unknown: int = 0
     looked_for: int = 0
-    """The number of acknowledged writes that the final reads covered. If it is 0, then `lost`, `permitted`,
-    `forbidden` and `rpo` are None."""
+    """The number of acknowledged writes that Acked looked for in the final state. If it is 0, then `lost`,
+    `permitted`, `forbidden` and `rpo` are None."""
     lost: int | None = None
     permitted: int | None = None
     forbidden: int | None = None
@@ -196,15 +195,14 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The longest outage since the first fault, in seconds. None if there was no outage, or if one never ended."""
     outages: tuple[Outage, ...] = ()
     failovers: int = 0
-    """The number of failovers in which the old primary acknowledged writes until the fault and did not return as
-    primary, and the final reads came from its successor."""
+    """The number of failovers that tested durability: the old primary acknowledged writes up to the fault and
+    never became primary again, and the final state was read from its successor."""
     latency: Latency = Latency()
     saturation: Saturation | None = None
     """None if the harness kept up, and in a simulation."""
     stretches: tuple[InjectionStatistics, ...] = ()
-    """Empty unless the scenario names an injection."""
     measurement: Measurement | None = None
-    """What an acknowledgement waits for, if the run is a probe."""
+    """The copies that an acknowledgement waits for, if the run measured them by stalling flushes."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
@@ -220,7 +218,6 @@ class RunResult(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     """Problems that do not affect the verdict, such as a failed teardown."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    """The processes that exited although no fault ended them."""
     seconds: Mapping[str, float] = {}
     """How long each phase of the run took."""
 

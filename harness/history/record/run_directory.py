@@ -54,7 +54,7 @@ LOGS = "logs"
 """The subdirectory that holds one directory of logs for each machine."""
 
 PROGRESS_FILE = "progress.json"
-"""The file that records what a batch tests and its progress. Only the directory of a batch has it."""
+"""The progress of a batch, which is a command that performs many runs. A single run has no such file."""
 
 TEST_CASES = "test_cases"
 """The subdirectory of a batch that holds the directories of its runs."""
@@ -163,7 +163,7 @@ def find(run: Path) -> Path:
 
 
 def refuse_old_format(directory: Path) -> None:
-    """Raise UsageError if release 0.3 recorded a run or a batch in the directory, so that it stays unchanged."""
+    """Raise UsageError if release 0.3 recorded the directory. This keeps the current release from modifying it."""
     if any(directory.glob("shard-*-of-*.json")) or _has_old_scenario(directory / SCENARIO_FILE):
         raise UsageError(
             f"{directory}: Acked 0.3 recorded this directory, and this release cannot read it. "
@@ -218,7 +218,7 @@ def info_of(directory: Path) -> RunInfo | None:
 
 
 def in_progress(directory: Path) -> bool:
-    """Return whether a command is still using a directory. The kernel releases the lock of a killed command."""
+    """Return whether a running command holds the lock on a directory."""
     try:
         with lock_if_unused(directory) as free:
             return not free

@@ -1,7 +1,7 @@
 """The two files that record how far a run got.
 
-The phases of a run fill in a `RunState`, which is saved for the analysis. While the run is in progress, it also
-appends `RunProgress` lines to a second file, and live displays show the last line.
+A `RunState` is filled in during the run, and saved at the end for the checkers. `RunProgress` lines are appended
+to a second file during the run, and live displays show the last of them.
 """
 
 import os
@@ -42,7 +42,7 @@ class RunState(Struct, kw_only=True):
     catching_up: Mapping[str, int | None] = {}
     inspections: Mapping[str, Inspection] = {}
     unsettled: str | None = None
-    """Why the final reads may not show the final state."""
+    """Why the reads at the end of the run may not show the final state."""
     skipped: str | None = None
     left_out: Mapping[int, str] = {}
     """The indexes of the fault steps that the backend skipped, each with the reason."""

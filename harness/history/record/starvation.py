@@ -52,7 +52,7 @@ class CpuPressure:
     def share(self, seconds: float) -> float:
         """Return the fraction of the `seconds` since the last call in which some process waited for a CPU.
 
-        If the kernel has no pressure information, return 1 while more processes are runnable than there are CPUs.
+        If the kernel lacks pressure information, return 1 if more processes are runnable than there are CPUs.
         """
         try:
             waited_s = int(_PRESSURE.read_text().partition("total=")[2].split()[0]) / 1e6
@@ -72,7 +72,7 @@ def _running() -> int:
 async def watch(clock: Clock, file: LineFile) -> None:
     """Record periods of starvation until canceled."""
     waits = CpuPressure()
-    with contextlib.suppress(DirectoryError):  # the history's recorder reports a full disk
+    with contextlib.suppress(DirectoryError):  # a full disk is reported when the history cannot be written
         while True:
             from_ns = until_ns = clock.now_ns()
             late_s = 0.0

@@ -62,13 +62,12 @@ class FirstAttempt(Struct, frozen=True, kw_only=True):
 
 
 class Confidence(Struct, frozen=True, kw_only=True):
-    """The strength of the evidence that failovers lose no writes."""
+    """The strength of the evidence that failovers lose no writes. `tally` states the counts in words."""
 
     writes: int
     lost: int
     failovers: int
     tally: str
-    """The counts, in words."""
     sentence: str | None
     """The counts together with a statistical bound. None if the runs do not justify a bound."""
     weaknesses: tuple[str, ...]
@@ -91,7 +90,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     server: ServerOrigin | None = None
     settings: tuple[ServerSetting, ...] = ()
     fault: str | None = None
-    """For a run in the matrix: the name of its fault scenario, or of its single fault."""
+    """For a run of `acked verify`: the name of its fault scenario, or of its single fault."""
     variant: str = ""
     verdict: Verdict
     headline: str = ""
@@ -145,9 +144,8 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     fields = {name: getattr(result, name) for name in shared}
     fields.update(checks=tuple(checks), seconds=round(sum(result.seconds.values()), 3))
     causes = tuple(replace(cause, findings=(), operations="", lost="") for cause in result.causes)
-    broken = affected_nodes(
-        result.injections, [Effect.DISK_FAILED]
-    )  # a server is expected to exit after a disk error
+    # A server is expected to exit after a disk error.
+    broken = affected_nodes(result.injections, [Effect.DISK_FAILED])
     unexpected_exits = tuple(
         unexpected_exit
         for unexpected_exit in result.unexpected_exits
@@ -160,7 +158,7 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
 
 
 class CommandFailure(Struct, frozen=True, kw_only=True):
-    """The output of any command with `--json` that ends before it has a result."""
+    """What `--json` prints if a command fails before it has a result."""
 
     verdict: Verdict
     error: str
@@ -183,7 +181,7 @@ def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
 
 
 class MeasuredValue(Struct, frozen=True):
-    """One value in the comparison of modes. `test_case` names the run that shows it."""
+    """One value in the comparison of modes. `test_case` names the run in which it was measured."""
 
     text: str
     detail: str = ""

@@ -4,8 +4,8 @@ After recovery, the harness reads every data node in full. Lists must have the s
 sets must have the same elements. Two differences are inconclusive: a write with an unknown outcome may not have
 reached every node yet, and a node that is still catching up may lack the latest writes.
 
-One bug often causes several kinds of difference on a node. For example, a node that keeps a dropped entry also
-lacks the entry that replaced it. All differences of one node are therefore reported under the most specific kind.
+One bug often causes several kinds of difference. For example, a node that keeps an entry that an election dropped
+also lacks the entry that replaced it. Each node is therefore reported only under its most specific kind.
 """
 
 from collections import Counter, defaultdict
@@ -103,7 +103,6 @@ def _canonical(value: Any, *, ordered: bool) -> bytes:
 
 
 def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> Iterator[Finding]:
-    """Yield findings for the keys that differ. `views` maps each such key to its value on each node."""
     if not views:
         return
     unknown: dict[str, set[int]] = defaultdict(set)
@@ -134,7 +133,7 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
 
 
 def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
-    """Return the elements on each node, without the catching-up nodes that may show an earlier state."""
+    """Return the elements on each node. Omit a node that is catching up if lag may explain its value."""
     run, final = facts.run, views.get(facts.run.final_primary or "")
 
     def is_earlier(view: Any) -> bool:
@@ -153,13 +152,11 @@ def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> d
 
 
 def _differ(facts: RunFacts, key: str, views: Mapping[str, Sequence[Any]], unknown: Collection[int]) -> bool:
-    """Return whether the nodes differ in more than writes of unknown outcome and the order of a set."""
     known = ([element for element in view if element not in unknown] for view in views.values())
     return len({_canonical(view, ordered=key in facts.ledger.lists) for view in known}) > 1
 
 
 def _only_unknown(views: Mapping[str, Any], unknown: Collection[int]) -> bool:
-    """Return whether the nodes differ only in elements whose writes may still be under way."""
     known = [[element for element in _elements(view) if element not in unknown] for view in views.values()]
     return all(view == known[0] for view in known)
 
@@ -199,8 +196,8 @@ class _Difference(Struct, frozen=True):
 def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
     """Group the keys that differ, and yield each group with its diagnosis.
 
-    A key whose difference cannot be traced to a write, such as a counter, joins an existing group if it differs
-    only on nodes that are already known to be wrong.
+    A difference in a counter cannot be traced to one write. Such a key joins the group of another key if it
+    differs only on nodes that are already known to be wrong.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
     required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))
@@ -245,7 +242,6 @@ def _uneven_writes(facts: RunFacts, key: str, views: Views) -> Iterator[tuple[Le
 
 
 def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
-    """Return whether a write was acknowledged, and no reported election dropped it."""
     if facts.final_primary_epoch is not None and write.epoch is not None and write.offset is not None:
         return facts.lineage.contains(facts.final_primary_epoch, write.epoch, write.offset) is not False
     return bool(facts.ledger.outcome[write.row] == OK)

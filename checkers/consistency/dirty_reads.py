@@ -1,13 +1,11 @@
 """Checks for dirty reads: reads of values that were lost later.
 
-With the visibility `on_ack`, a write becomes readable once it has the guaranteed copies. A value that a read
-showed may then disappear only if the contract permits the loss, even if the writer never received a reply. With
-`on_apply`, dirty reads are allowed and are only counted. It is not a dirty read if a write with an unknown
-outcome becomes visible later.
+The system's contract (its declared guarantees) says when a write becomes readable. With `on_apply`, dirty reads
+are allowed and are only counted. With `on_ack`, a write becomes readable once it has the guaranteed copies. A
+value that was read may then be lost only if the contract permits that loss, even if the writer received no reply.
 
-With `replicas_show_pending_writes`, an unacknowledged write is checked only if the current primary showed it. With
-`peek_shows_pending_writes`, it is checked only if a read other than `peek` showed it. The guarantee `READS_LAST`
-forbids every dirty read.
+The contract may let replicas, or reads of a named node (`peek`), show unacknowledged writes. Those reads are then
+exempt. A scenario can override the contract with the guarantee `READS_LAST`, which forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -119,8 +117,8 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> bool:
     """Return whether a read was allowed to show a write with fewer copies than the mode guarantees.
 
-    A promoted node may show everything that it has inherited, and so may a degraded primary. Without node events,
-    a primary is assumed to be degraded unless its next status sample shows otherwise.
+    A promoted node may show everything that it has inherited. A degraded primary, which runs with fewer copies,
+    may show any write. If nodes report no events, a primary counts as degraded unless its status shows otherwise.
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
@@ -137,7 +135,7 @@ def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> b
 
 
 def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
-    """Return the lost elements that a read was not allowed to show early, each with the first such read."""
+    """Map each lost element to the first read that showed it, ignoring reads that the contract exempts."""
     facts, anomalies = RunFacts(run), run.derived(AnomalousReads)
     on_replicas = run.contract.reads.replicas_show_pending_writes
     in_peek = run.contract.reads.peek_shows_pending_writes
@@ -165,7 +163,7 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
-    """Return whether a primary answered. A named node must be primary in every status sample around the read."""
+    """Return whether a primary answered. For a read of a named node, the status samples around it decide."""
     if read.f not in NODE_READS:
         return True
     newest = terms.newest(read.call_ns)
@@ -202,7 +200,6 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
 
 
 def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagnosis:
-    """Diagnose dirty reads. Dirty reads of acknowledged writes are grouped under the loss of those writes."""
     write, seen, found, ledger = first.write, _first_read(facts, first), first.classification, facts.ledger
     writes = list(ledger.writes(np.isin(ledger.id, ids) & ~ledger.present))
     elements = {(each.key, each.value) for each in writes}
@@ -234,7 +231,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
-    """Pair each write with the last write acknowledged before its call. Dropping the earlier write drops both."""
+    """Pair each write with the last one acknowledged before it began, whose loss would also explain its own."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged())
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]

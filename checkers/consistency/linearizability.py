@@ -7,7 +7,7 @@ operation can come next, and never explores the same configuration twice.
 Two reductions keep the search small. Neither changes a verdict:
 
 - An operation with an unknown outcome is left out if no other operation can have observed its effect.
-- If an operation is possible now and cannot harm any other, the search takes it and tries no alternative.
+- If an operation can come next and doing so rules out no valid order, the search tries no alternative to it.
 
 With them, the search never backtracks on a set, or on a list whose elements are unique.
 """
@@ -49,7 +49,7 @@ from harness.host import MB
 from harness.text import first_few, plural, quoted, share_of
 
 SEARCH_MB = 2_000
-"""The memory limit of a search in a run that has no other limit."""
+"""The default memory limit of a search."""
 
 SHRINK_MB = 2
 """The memory limit of each search that tries to prove a violation with fewer operations."""
@@ -58,7 +58,7 @@ CONFIGURATION_BYTES = 300
 """The approximate size of a memoized configuration, without the 8 bytes for each of its candidates."""
 
 CLOCK_INTERVAL = 1_000
-"""The search reads the clock once in this many configurations, so a small search always finishes."""
+"""The number of configurations between two checks of the time limit. A smaller search never times out."""
 
 MAX_FINDINGS = 5
 """At most this many keys get a finding of their own."""
@@ -67,7 +67,7 @@ MAX_LISTED = 8
 """A finding lists at most this many operations, and this many elements of a value."""
 
 IMPOSSIBLE: Final = object()
-"""The result of a step that contradicts the state."""
+"""Returned by `Model.step` for an action that contradicts the state."""
 
 
 class Call(Struct, frozen=True, kw_only=True):
@@ -89,7 +89,7 @@ class Call(Struct, frozen=True, kw_only=True):
 
 
 class Model(ABC):
-    """The sequential behavior of a key. A model is built for one history, and may use all its calls."""
+    """The sequential specification of a key. The constructor receives all calls on that key."""
 
     noun: str
     """The name of this type of key in findings."""
@@ -113,7 +113,7 @@ class Model(ABC):
 
     @abstractmethod
     def is_harmless(self, call: Call) -> bool:
-        """Return whether a valid order stays valid if the call moves to an earlier place where it is possible."""
+        """Return whether applying the call as early as possible never rules out a valid order."""
 
 
 class RegisterModel(Model):
@@ -151,8 +151,8 @@ class RegisterModel(Model):
 class CollectionModel(Model):
     """A collection that only grows, so that its reads must take effect in the order of their sizes.
 
-    The state begins with the number of reads that have taken effect. A write is impossible if the next read does
-    not show it. After the last read, every write is possible.
+    The state is a tuple whose first item counts the reads that have taken effect. A write can take effect only if
+    the next read shows it, or if no read remains.
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -164,7 +164,7 @@ class CollectionModel(Model):
 
 
 class ListModel(CollectionModel):
-    """A list. It is a prefix of the longest read until the last read, so the state needs only its length."""
+    """A list. Every read must be a prefix of the longest read, so the state stores only the list's length."""
 
     noun = "list"
     operations = frozenset({"read", "append"})
@@ -232,7 +232,7 @@ class LimitExceeded(Exception):
 
 
 class Budget(Struct, frozen=True, kw_only=True):
-    """The limits of some searches. They share the time since `started_s`, and each may use all the memory."""
+    """The limits of a series of searches. The time limit applies to the series, and the memory limit to each."""
 
     started_s: float
     time_limit_s: float
@@ -259,8 +259,6 @@ class _Configuration(Struct, frozen=True, gc=False):
 
 
 class _Search:
-    """The search for a valid order of the calls on one key."""
-
     def __init__(self, model_type: type[Model], calls: Sequence[Call]) -> None:
         self._model = model = model_type(calls)
         relevant = (call for call in calls if call.return_ns is not None or model.is_observable(call))
@@ -292,7 +290,6 @@ class _Search:
         return False
 
     def _take_harmless(self, current: _Configuration) -> _Configuration:
-        """Take harmless calls until none is possible, or until the order is complete."""
         while current.horizon_ns < math.inf:
             for index in current.candidates:
                 if self._harmless[index] and (after := self._take(current, index)):
@@ -321,7 +318,7 @@ class _Search:
     def _admit(
         self, state: Hashable, started: int, candidates: tuple[int, ...], horizon_ns: float
     ) -> _Configuration:
-        """Add the calls that no remaining call precedes. Calls whose intervals touch are concurrent."""
+        """Add as candidates the calls that began no later than the earliest return of any remaining call."""
         end = started
         while end < len(self._calls) and self._calls[end].call_ns <= horizon_ns:
             horizon_ns = min(horizon_ns, self._returns_ns[end])
@@ -334,7 +331,7 @@ def is_linearizable(model: type[Model], calls: Sequence[Call], budget: Budget) -
     try:
         return _Search(model, calls).run(budget)
     except MemoryError:
-        pass  # The search holds its memory until this block has ended.
+        pass  # Raise outside this block, because the traceback keeps the search's memory alive.
     raise LimitExceeded("no verdict within the available memory")
 
 
@@ -354,7 +351,7 @@ def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Ca
         except LimitExceeded:
             return False
 
-    # `suspects + needed` is always a proof. Each round finds the shortest prefix of the suspects that suffices.
+    # `suspects + needed` always proves the violation. Each round finds the shortest sufficient prefix of suspects.
     suspects = sorted((call for call in calls if call.return_ns is not None), key=_end_ns)
     needed: list[Call] = []
     while suspects and not budget.is_expired() and not is_proof(needed):
@@ -367,8 +364,6 @@ def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Ca
 
 
 class _Violation(Struct, frozen=True, kw_only=True):
-    """A key that is not linearizable, the calls that prove it, and what is wrong with the last of them."""
-
     key: str
     noun: str
     proof: Sequence[Call]
@@ -378,7 +373,7 @@ class _Violation(Struct, frozen=True, kw_only=True):
 class Linearizable(Checker):
     """Checks that each key behaves as if every operation happened at one instant.
 
-    It checks the lists, sets and registers that a client read from the primary. It applies only if the contract
+    It checks the lists, sets and registers that a client read from the primary. It applies only if the system
     guarantees linearizable reads under the faults of the run.
     """
 
@@ -451,7 +446,7 @@ def _check_key(key: str, model: type[Model], calls: Sequence[Call], budget: Budg
 
 
 def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -> Iterator[str]:
-    """Point out the values that matter in the last call's read, because a long value is not printed in full."""
+    """Describe the wrong or missing elements of the proof's last read, which may be too long to print."""
     last = proof[-1]
     reads = list(_actions([last], "read"))
     if not reads:
@@ -477,7 +472,7 @@ def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -
 
 
 def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Finding:
-    """Report one key. The last key that gets a finding also stands for the keys that get none."""
+    """Report one key. The last finding also covers all keys beyond MAX_FINDINGS."""
     found, count = violations[place], len(violations)
     covered = violations[place:] if place == MAX_FINDINGS - 1 else [found]
     *others, last = found.proof
@@ -527,7 +522,6 @@ def _describe(call: Call) -> str:
 
 
 def _format(value: Any) -> str:
-    """Format a value. Of a long collection, only the last elements are shown."""
     if isinstance(value, list | tuple):
         start = f"({len(value) - MAX_LISTED} more) … " if len(value) > MAX_LISTED else ""
         return f"[{start}{' '.join(map(_format, value[-MAX_LISTED:]))}]"

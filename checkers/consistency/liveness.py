@@ -1,28 +1,23 @@
-"""Checks that the system recovers: it acknowledges writes after the last heal, and all nodes agree.
+"""Checks that the system acknowledges writes after the last fault is healed, and that all nodes catch up.
 
-A system that stops acknowledging writes trivially keeps every durability guarantee, so recovery is checked too.
-The contract's election rules determine which faults a cluster must survive (see `harness.api.runbook`). A
-failure to recover is a violation if all of these conditions are met:
+The system's contract (its declared guarantees) determines which faults a cluster must survive. A failure to
+recover is a violation if all of these conditions are met:
 
 - Every fault was healed. Either failover is automatic, or a primary and enough replicas respond.
-- Enough members can vote. A wiped member cannot vote until it reports that it has caught up.
-- In `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
+- Enough members can vote. A member whose disk was wiped cannot vote until it reports that it has caught up.
+- In the mode `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
 
-Otherwise an operator may promote a node at the end of the run. If the cluster still does not recover, the result
-is inconclusive, because it may need more than a promotion. If the cluster could have elected a primary itself,
-needing an operator is a violation.
+Otherwise the harness may act as an operator and promote a node. If the cluster still does not recover, the result
+is inconclusive, because it may need further repairs. It is also inconclusive if replicas are still catching up, or
+if the servers may not have had time to reconnect. TCP doubles its retransmission interval, so a connection may
+stay idle after a partition for as long as the partition lasted.
 
-The result is also inconclusive while replicas are still catching up, and while a running primary is within the
-servers' reconnection timeouts. TCP doubles its retransmission interval, so a connection may stay idle after a
-partition for as long as the partition lasted.
-
-A degraded cluster that has all its disks must also return to full protection within the scenario's `recovery_s`.
-
-A cluster with too few disks for an election is correct to stay down. However, one of its nodes must report what it
-is waiting for (`harness.api.events.Waiting`) or that its disk is damaged, so that an operator can see the problem.
+A primary that has degraded to fewer copies must return to the full number within the scenario's `recovery_s`,
+unless a disk was destroyed. A cluster with too few disks for an election may stay down, but one of its nodes must
+report what it is waiting for, or that its disk is damaged.
 
 If a process exited without a fault, something outside the run may have killed it, so the result is inconclusive.
-In a simulation that cannot happen, so the exit is a violation unless a fault affected the node's disk.
+In a simulation, such an exit is a violation unless a fault affected the node's disk.
 """
 
 from collections.abc import Sequence
@@ -72,7 +67,6 @@ class Liveness(Checker):
     name = "liveness"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Check the end of the run. O(injections + events)."""
         rescue = run.rescue
         agreed = run.settled is not False and not run.catching_up
         came_back = run.recovered and agreed and run.protected is not False
@@ -149,7 +143,7 @@ def _has_primary(run: RecordedRun) -> bool:
 
 
 def _effective_contract(run: RecordedRun) -> Contract:
-    """Return the contract that decides whether recovery was required. A running primary needs no promotion."""
+    """Return the contract to check against. Manual failover does not exempt a cluster that still has a primary."""
     contract = run.contract
     known = run.rescue is None and contract.failover.reconnect_s is not None
     if contract.failover.kind is Failover.MANUAL and known and _has_primary(run):
@@ -174,7 +168,6 @@ def _may_still_recover(run: RecordedRun) -> str | None:
 
 
 def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injection]) -> Diagnosis:
-    """Diagnose a failure to recover. If a node rejected its disk, the failure is grouped under that finding."""
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
     if unexpected_exit := _spontaneous_exit(run):
         refusing &= {unexpected_exit.node}
@@ -199,7 +192,6 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
 
 
 def _describe_stuck_state(run: RecordedRun) -> str:
-    """Describe where the cluster was stuck, using the last node events if there are any."""
     events = _before_rescue(run)
     if run.stalled_primary:
         return f"the primary {run.stalled_primary} acknowledged no write, although enough replicas answered"
@@ -220,7 +212,6 @@ def _describe_stuck_state(run: RecordedRun) -> str:
 
 
 def _why_recovery_is_optional(run: RecordedRun) -> str | None:
-    """Return why the cluster need not recover, or None."""
     contract = run.contract
     if not run.recovery_expected:
         return "the scenario says so"
@@ -250,7 +241,6 @@ def _spontaneous_exit(run: RecordedRun) -> UnexpectedExit | None:
 
 
 def _before_rescue(run: RecordedRun) -> Sequence[NodeEvent]:
-    """Return what the nodes reported before an operator helped."""
     if run.rescue is None:
         return run.events
     until_ns = run.rescue.from_ns - run.clock_error_ns

@@ -4,13 +4,12 @@
 - Monotonic reads: a read shows what its client has read before.
 - Monotonic writes: a read that shows a client's write also shows that client's earlier writes.
 - Writes follow reads: a read that shows a client's write also shows what that client had read before.
-- Prefix: a read that shows a write also shows every write acknowledged before that write was called. This implies
-  the previous two, except for values that a client read before they were acknowledged.
+- Prefix: a read that shows a write also shows every write that was acknowledged before that write was invoked.
 
 Only the primary guarantees the first two. Every node guarantees the last three, because all nodes apply one log in
-order. If the primary's reads need not be linearizable in this run, the checker collects statistics but reports no
-violations. Only surviving writes are considered. If replicas may show pending writes, a client counts as having
-read a write on a replica only if the write had been acknowledged by then.
+order. If the system does not guarantee linearizable reads under the faults of this run, the checker only collects
+statistics. Lost writes are ignored. If replicas are allowed to show unacknowledged writes, reading such a write on
+a replica does not constrain the client's later reads.
 """
 
 import enum
@@ -66,7 +65,7 @@ _Shown = Mapping[str, set[int]]
 
 
 class _Violation(Struct, frozen=True):
-    """A read missed a write, although it showed the write `later` or the earlier read `shown_by` had shown it."""
+    """A read lacked the write `missed`. The evidence is a `later` write, or the id of a read that showed it."""
 
     guarantee: SessionGuarantee
     missed: SurvivingWrite
@@ -119,10 +118,7 @@ class Sessions(Checker):
 
 
 class _Clients:
-    """Tracks what each client has read of a key, until the key's last read.
-
-    Reads must arrive in the order of their returns.
-    """
+    """Tracks what each client has read. Reads must be observed in the order in which they returned."""
 
     def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
         self._rules = run.contract.reads
@@ -216,7 +212,6 @@ def _shown(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Sh
 
 
 def _diagnosis(run: RecordedRun, violations: Sequence[tuple[Operation, _Violation]]) -> Diagnosis:
-    """Diagnose reads that violate session guarantees. One read often violates several of them."""
     misses, first = [(read, found.missed) for read, found in violations], violations[0][1]
     if first.later is not None:
         what, role = "showed a write but missed an earlier one", f"with the later write {first.later} but"
@@ -273,17 +268,16 @@ def _lag_statistics(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, flo
 
 
 def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
-    """Find lost writes that an old epoch acknowledged after a newer epoch had acknowledged a write. O(n log n).
+    """Find lost writes that an old epoch acknowledged after a newer epoch had acknowledged a write.
 
-    A deposed primary may acknowledge only writes that its successor has. A reply can be delayed, so a violation is
-    certain only if the lost write was also called after the newer acknowledgement. Degraded writes are exempt.
-    Return (lost row, newer row) for each violation, and the longest time by which a lost write was acknowledged
-    late.
+    A reply can be delayed, so a violation is certain only if the lost write was also invoked after the newer
+    acknowledgement. Writes acknowledged as degraded (with fewer copies) are exempt. Return the ledger rows of the
+    lost write and the newer write for each violation, and the longest overlap of two epochs in nanoseconds.
     """
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.epoch >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
     epochs, first = np.unique(np.maximum.accumulate(ledger.epoch[rows]), return_index=True)
-    openers = rows[first]  # The first acknowledgement of each epoch that was the newest at the time.
+    openers = rows[first]  # The first acknowledged write of each new epoch.
     opened_ns = ledger.return_ns[openers]
     lost = np.flatnonzero(ledger.lost() & (ledger.epoch >= 0) & (ledger.epoch < epochs.max(initial=-1)))
     successor = np.searchsorted(epochs, ledger.epoch[lost], "right")

@@ -1,4 +1,4 @@
-"""Checks for stale reads, which miss a surviving write that was acknowledged earlier.
+"""Checks for stale reads. A read is stale if it misses an earlier acknowledged write that was never lost.
 
 `Recency` checks that a `get` from the primary shows every write that was acknowledged before the read began. A
 deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
@@ -6,9 +6,9 @@ state. The guarantee depends on leases, so it does not apply with manual failove
 Reads of a named node (`peek`) may always be stale.
 
 `Staleness` checks that a `get_within` with the bound L shows every write that was acknowledged more than L
-earlier. A replica learns its lag from the primary, which must hold its lease to report it. A replica that has
-had no such report for L refuses the read, so the guarantee also applies during partitions, pauses and failovers.
-It does not apply if an operator promotes a node, because the old primary may still hold its lease.
+earlier. A replica must refuse such a read unless it has heard within L from a primary that holds the lease. The
+guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an operator promotes
+a node, because the old primary may still hold its lease.
 """
 
 from collections.abc import Iterator, Sequence
@@ -75,10 +75,7 @@ class Recency(Checker):
 
 
 def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -> bool:
-    """Return whether a failover may have dropped the write, until an operator promoted its primary again.
-
-    With node events, `SurvivingWrites.missed` already leaves out such a write.
-    """
+    """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
     if facts.run.reports or Permit.FAILOVER_SUFFIX not in facts.contract.permits:
         return False
     later = {node for each in facts.promotions if each.from_ns >= read.call_ns for node in each.targets}
@@ -86,7 +83,6 @@ def _perhaps_restored(facts: RunFacts, read: Operation, write: SurvivingWrite) -
 
 
 def _answered_by(read: Operation, write: SurvivingWrite) -> str:
-    """Return how the primary that answered a read relates to the one that acknowledged the write, if known."""
     if read.epoch is not None and write.epoch is not None and read.epoch != write.epoch:
         return "old-primary" if read.epoch < write.epoch else "new-primary"
     if read.node is None or write.node is None:

@@ -10,7 +10,7 @@ of a list shows the order of its appends. That order yields three kinds of depen
 A cycle of dependencies is an anomaly. The names are Adya's (Weak Consistency, 1999). Snapshot isolation permits a
 cycle only if it has two adjacent anti-dependencies (Cerone and Gotsman, Analysing Snapshot Isolation, 2016).
 
-The functions import networkx when they need it, because every run loads this module.
+networkx is slow to import, so the functions import it only when they need it.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ FORBIDDEN: Mapping[str, Sequence[str]] = {
 """The anomalies that each level forbids. Repeatable read differs from serializable only in predicate reads."""
 
 _SHOWN = 10
-"""A message shows at most this many elements of a list, and a diagnosis this many cases or transactions."""
+"""The maximum number of list elements, cases or transactions that a finding shows."""
 
 _TRIES = 10
 """The search for a short cycle starts from this many edges of a component."""
@@ -113,7 +113,7 @@ class Transaction(Struct, frozen=True, kw_only=True):
 
 
 class Anomaly(Struct, frozen=True):
-    """One case of an anomaly, with the `ids` of its transactions. For a cycle, `reasons` explains each edge."""
+    """One occurrence of an anomaly. `ids` are its transactions. For a cycle, `reasons` explains each edge."""
 
     name: str
     ids: tuple[int, ...]
@@ -133,7 +133,7 @@ class ModelOptions(Options, frozen=True):
             _require_level("consistency", self.consistency)
 
     def model(self, run: RecordedRun) -> str:
-        """Return the level. The system's own level does not include real time if reads may be stale."""
+        """Return the level to check. By default it is the system's own, minus real time if reads may be stale."""
         if self.consistency:
             return self.consistency
         level = run.contract.reads.isolation
@@ -144,8 +144,8 @@ class ModelOptions(Options, frozen=True):
 class RunTransactions(Checker):
     """Checks that a run's transactions on lists have the isolation level that the system guarantees.
 
-    Other keys are left out, because an anomaly among the lists is an anomaly whatever the other keys show. Unless
-    the run must be linearizable, only the surviving history counts (see `checkers.evidence.branches`).
+    Keys that are not lists are ignored. If the run need not be linearizable, a failover may discard transactions.
+    The results of those transactions are then ignored too (see `checkers.evidence.branches`).
     """
 
     name = "transactions"
@@ -154,7 +154,6 @@ class RunTransactions(Checker):
         self._options = ModelOptions.read(options)
 
     def fits(self, run: RecordedRun) -> bool:
-        """Return whether the run has transactions."""
         return "txn" in run.history.names
 
     def check(self, run: RecordedRun) -> CheckResult:
@@ -207,10 +206,10 @@ class RunTransactions(Checker):
 def find_anomalies(
     transactions: Mapping[int, Transaction], *, realtime: bool, time_limit_s: float
 ) -> tuple[list[Anomaly], list[str]]:
-    """Return the anomalies of the transactions, which are given by id, and what could not be checked.
+    """Return the anomalies, and a message for each part of the check that could not be completed.
 
-    With `realtime`, a transaction also precedes those that were called after it had returned. The anomalies are
-    real even if the check is incomplete.
+    `transactions` is keyed by id. With `realtime`, a transaction also precedes those that were invoked after it
+    had returned. An incomplete check can miss anomalies, but never reports false ones.
     """
     deadline = _Deadline(time.monotonic() + time_limit_s)
     lists = _index_lists(transactions.values())
@@ -242,7 +241,7 @@ def _require_level(setting: str, level: str) -> None:
 
 
 def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[int, Transaction]:
-    """Return the operations on the run's lists by id. Those in `unanswered` get an unknown outcome."""
+    """Return the operations on lists, keyed by id. Those in `unanswered` get an unknown outcome."""
     other_keys = {
         key for each in run.history for key, part in parts(each) if part.f not in ("read", "append")
     }
@@ -293,8 +292,6 @@ def _internal_anomalies(transaction: Transaction) -> Iterator[Anomaly]:
 
 
 class _List:
-    """The appends to one list and the reads of it."""
-
     def __init__(self, key: str) -> None:
         self.key = key
         self.writer: dict[Any, Transaction] = {}
@@ -305,7 +302,7 @@ class _List:
         self.longest: tuple[Any, ...] = ()
         self.longest_reader = 0
         self.updates: dict[int, list[int]] = defaultdict(list)
-        """The transactions that read the list and then appended to it, by the length that they read last."""
+        """Maps a length to the transactions that read the list at that length and then appended to it."""
         self.problem = ""
         """The reason why the list cannot be checked, if there is one."""
 
@@ -369,7 +366,7 @@ class _List:
     def _impossible_elements(
         self, reader: int, shown: tuple[Any, ...], known: Collection[Any] = ()
     ) -> Iterator[Anomaly]:
-        """Yield the anomalies of the elements of one read. The writers of `known` elements were checked before."""
+        """Yield duplicate, garbage and aborted elements. For elements in `known`, check only for duplicates."""
         read = _format_read(reader, self.key, shown)
         for value, count in Counter(shown).items():
             writer = self.writer.get(value)
@@ -481,7 +478,6 @@ class _CycleSearch:
                     yield self._report(self._short_cycle(component))
 
     def _components(self, graph: DiGraph[Any]) -> Iterator[DiGraph[Any]]:
-        """Yield the strongly connected components that have a cycle."""
         import networkx as nx
 
         for nodes in nx.strongly_connected_components(graph):
@@ -490,7 +486,6 @@ class _CycleSearch:
                 yield _subgraph(graph, nodes, tuple(_Edge))
 
     def _path(self, graph: DiGraph[Any], source: Any, target: Any) -> list[Any]:
-        """Return a shortest path, or an empty list if there is none."""
         import networkx as nx
 
         self._deadline.check()
@@ -508,7 +503,7 @@ class _CycleSearch:
         cycles = []
         for first, second in edges[:_TRIES]:
             self._deadline.check()
-            # The instants of real time have negative numbers, and do not count towards the length.
+            # Negative nodes represent points in time (see `_add_real_time`) and add nothing to the length.
             _, path = nx.bidirectional_dijkstra(component, second, first, lambda _, node, __: int(node >= 0))
             cycles.append([node for node in path if node >= 0])
         return min(cycles, key=len)
@@ -523,9 +518,8 @@ class _CycleSearch:
         first, second = anti_dependencies[0]
         cycle = []
         for id_, _ in self._path(part, (second, True), (first, False)):
-            if (
-                id_ in cycle
-            ):  # The path visits both nodes of a transaction, and the loop between them qualifies.
+            # If the path returns to a transaction, the part in between is already a suitable cycle.
+            if id_ in cycle:
                 return cycle[cycle.index(id_) :]
             cycle.append(id_)
         return cycle
@@ -556,7 +550,7 @@ class _CycleSearch:
         return None
 
     def _add_real_time(self) -> None:
-        """Add the real-time order with O(n) edges, as a chain of nodes for the instants at which calls returned.
+        """Add the real-time order with O(n) edges, using a chain of extra nodes, one for each return time.
 
         A return and a call in the same nanosecond are concurrent, unless they belong to the same client.
         """
@@ -634,7 +628,6 @@ def _without_adjacent_anti_dependencies(graph: DiGraph[int]) -> DiGraph[tuple[in
 
 
 def _finding(cases: Sequence[Anomaly], level: str, transactions: Mapping[int, Transaction]) -> Finding:
-    """Return the finding for the cases of one anomaly. It explains the first two."""
     name, count = cases[0].name, plural(len(cases), "case")
     involved = [[transactions[id_] for id_ in case.ids if id_ in transactions] for case in cases[:2]]
     lines = [

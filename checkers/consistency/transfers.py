@@ -1,8 +1,8 @@
 """Checks that the transfers of the `bank` workload are atomic, both in audits and in the final state.
 
 A transfer changes two balances and appends its id to a list. An audit reads all balances, which must add up to 0.
-The checker `durability` handles lost ids. Whatever the faults and the isolation level, each final balance must
-equal the sum of the transfers whose ids survived.
+Whatever the faults and the isolation level, each final balance must equal the sum of the transfers whose ids are
+in the final lists. Lost transfers are reported by the checker `durability`.
 """
 
 from collections import Counter
@@ -30,7 +30,6 @@ from harness.api import (
 from harness.text import plural, share_of
 
 _EXAMPLES = 5
-"""A finding lists at most this many examples."""
 
 
 class Transfers(Checker):
@@ -108,7 +107,7 @@ def _describe_audit(audit: Operation) -> str:
 
 
 def _final_balances(run: RecordedRun, transactions: Sequence[Operation]) -> dict[str, tuple[Any, int]]:
-    """Return each account's final balance, and the sum of the transfers whose ids the same read shows."""
+    """Return each account's final balance and its expected balance, the sum of the surviving transfers."""
     ledger, expected = RunFacts(run).ledger, Counter[str]()
     surviving_ids = set(ledger.id[ledger.present].tolist())
     for transfer in transactions:

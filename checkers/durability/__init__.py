@@ -1,1 +1,1 @@
-"""Decides whether the contract permits the loss of an acknowledged write, and explains why."""
+"""Decides whether a system's guarantees permit the loss of an acknowledged write, and explains why."""

@@ -1,20 +1,20 @@
-"""Classifies a lost write without node events, using only status samples, faults, replies and reads.
+"""Classifies a lost write if the nodes do not report what they store, using roles, faults, replies and reads.
 
 A fault can explain a loss only if it happens before the write's *horizon*. The horizon is the time of the reply to
 the next write that survived in the same log, because the lost write was already missing by then. The *successor*
 is the node that sent this reply. If no later write survived, there is no horizon, and the successor is the final
-primary.
+primary. The system's *contract* declares how many copies it guarantees and which causes of loss it permits.
 
 `classify_by_holders` handles modes that guarantee copies on several nodes. The node that acknowledged the write
-and the members of the sync set must have had a copy. Any other node may have had one if the write could reach it
-in time. A *holder set* is a minimal set of nodes within these bounds that satisfies the guarantee. A loss is:
+and any replicas that the contract requires must have had a copy. Any other node may have had one if the write
+could reach it in time. A *holder set* is a minimal set of such nodes that satisfies the guarantee. A loss is:
 
 - **forbidden** if no holder set has a permitted cause of loss, or if there is no holder set;
 - **permitted** if a holder set has a permitted cause, and evidence shows that this cause occurred;
 - **unproved** otherwise.
 
-If a primary lacks the write, it is assumed never to have had it, unless it crashed in between. The crash may have
-destroyed a copy that the node had confirmed, which no contract permits.
+A new primary that lacks the write is assumed never to have received it. That assumption is not made if the node
+crashed after the write, because it may then have lost a copy that it had confirmed, which no contract permits.
 
 `classify_by_roles` handles modes that guarantee only the primary's own disk. A loss is **permitted** if evidence
 shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if the status
@@ -50,9 +50,9 @@ from harness.text import plural
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
-    """A write that certainly existed at `existed_ns`, when the contract required it to have all its copies.
+    """A write that was acknowledged or read at `existed_ns`, and so must have had its guaranteed copies by then.
 
-    If it is `degraded`, the contract guaranteed only the primary's own copy.
+    For a `degraded` write, only the primary's own copy was guaranteed.
     """
 
     write: LedgerRow
@@ -126,10 +126,10 @@ class BlackBoxLoss:
         return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "BlackBoxLoss | None":
-        """Return the loss as if the write dated from the last read that showed it before the final power cut.
+        """Return the same loss, but with the write dated at the last read that showed it on the last primary.
 
-        Return None if the last primary did not show the write, or if its disk was damaged, because damage may
-        become visible only at a restart.
+        This tests whether the power cut that ends a run lost the write. Return None if that primary did not show
+        the write shortly before, or if its disk was damaged, because damage may become visible only at a restart.
         """
         node = self.run.last_primary
         damaged = any(each.damage and each.node == node for each in self.facts.destructions)
@@ -142,7 +142,7 @@ class BlackBoxLoss:
         return BlackBoxLoss(self.facts, trace)
 
     def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
-        """Return when a node, as the primary, first showed that it lacked the write, or None if it never did.
+        """Return when a node first showed, as the primary, that it lacked the write. Return None if it never did.
 
         Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
@@ -162,7 +162,7 @@ class BlackBoxLoss:
 
     @cached_property
     def deposed(self) -> bool:
-        """Whether another primary may have come between the write and the successor."""
+        """Whether the primary may have changed between the write and its horizon."""
         successor = self.successor
         if successor is None or (successor != self.node and (self.node or self._shown_ns(successor) is None)):
             return True
@@ -170,7 +170,7 @@ class BlackBoxLoss:
 
     @cached_property
     def promotions(self) -> list[Promotion]:
-        """The promotions that may have dropped the write. A comparison of logs protects only earlier writes."""
+        """The promotions that may have dropped the write."""
         begun = [each for each in self.terms.promotions if each.from_ns <= self.horizon_ns]
         earlier = {each.node: each for each in begun if each.until_ns < self.call_ns}
         later = (each for each in begun if each.until_ns >= self.call_ns)
@@ -192,17 +192,16 @@ class BlackBoxLoss:
         )
 
     def _unheard_of(self, earlier: Promotion) -> bool:
-        """Return whether the write may have gone to a primary that had not heard of an earlier promotion."""
         if self.run.reports:
             former = (term.node for term in self.terms.terms if term.first_ns <= self.existed_ns)
             return not self.contract.fenced and any(node != earlier.node for node in former)
         return not all(self.terms.heard_of(primary, earlier, self.call_ns) for primary in self._primaries)
 
     def _two_primaries(self, following: LedgerRow) -> bool:
-        """Return whether the `following` write may have survived on a second primary that prevailed only later.
+        """Return whether two primaries may have been active when the `following` write was acknowledged.
 
-        The second primary may be the successor, or the client may have sent the write to both primaries. A deposed
-        primary keeps the write until it learns of the new primary, and an operator may promote it before that.
+        In that case, `following` does not prove that the lost write was already gone. A deposed primary keeps its
+        writes until it learns of the new primary, and an operator may promote it again before that.
         """
         led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
         later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
@@ -276,7 +275,6 @@ def _permitted_causes(loss: BlackBoxLoss) -> Iterator[Classification]:
 
 
 def _classify_destruction(loss: BlackBoxLoss) -> Classification:
-    """Classify a write of which faults have destroyed every copy in some holder set."""
     gone = loss.destroyed(loss.node)
     if loss.degraded and loss.node in gone:
         return permitted(
@@ -381,7 +379,6 @@ def _intact_replicas(loss: BlackBoxLoss, primary: str | None) -> list[str]:
 
 
 def _rival_term(loss: BlackBoxLoss) -> Term | None:
-    """Return the successor's term if it began before the call, in a system that fences its former primary."""
     if not loss.contract.fenced or loss.node is None or loss.successor in (None, loss.node):
         return None
     own, later = (
@@ -401,9 +398,8 @@ def _takeover(loss: BlackBoxLoss, primary: str | None) -> str | None:
             return f"another server took over behind {names(each.targets)}"
     since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
     if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
-        since_ns = min(
-            since_ns, own.first_ns + 1
-        )  # Without fencing, a primary may not know that it was replaced.
+        # Without fencing, a primary may not know that it was replaced.
+        since_ns = min(since_ns, own.first_ns + 1)
     until_ns = loss.horizon_ns + 2 * SAMPLE_NS
     terms = [
         term
@@ -424,7 +420,6 @@ def _takeover(loss: BlackBoxLoss, primary: str | None) -> str | None:
 
 
 def _must_have_had_write(loss: BlackBoxLoss, node: str, at_ns: int) -> bool:
-    """Return whether a new primary must have had the write: a read showed it, or its log was the most advanced."""
     return loss.seen_on(node, at_ns) or any(
         each.node == node and loss.node in each.compared and each.from_ns <= at_ns + SAMPLE_NS
         for each in loss.promotions

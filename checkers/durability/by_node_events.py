@@ -1,19 +1,20 @@
-"""Uses node events to classify the loss of an acknowledged write as permitted, forbidden or unproved.
+"""Classifies the loss of an acknowledged write as permitted, forbidden or unproved, using node events.
 
-The rules are applied in this order, and the first one that matches decides:
+Node events are the nodes' own reports of what they stored, truncated and elected. The system's contract declares
+which losses it permits, and whether replicas must keep a copy in memory or on disk (the *guaranteed medium*). An
+election *drops* a write if the winner's log lacks it. The first of these rules that matches decides:
 
-1. If a node reused an epoch number, the order of events is unknown from that epoch on, and the loss is unproved.
-2. If a later entry of the same epoch survived, the log has a hole, which no contract permits.
-3. If no election dropped the write from the surviving history, the loss is permitted only if disks were destroyed.
-4. If the winner of that election or a voter had the write on the guaranteed medium, the election chose the wrong
-   log. An operator may promote a node that lacks the write, but the promoted node must keep what it has. If the
-   operator promotes the most advanced node, every node whose log was compared counts as a voter.
+1. If a node reused an epoch number, the order of later epochs is unknown, and the loss is unproved.
+2. If a later entry of the same epoch survived, the log has a hole, which is forbidden.
+3. If no election dropped the write, the loss is permitted only if disks were destroyed.
+4. If the winner or a voter had the write on the guaranteed medium, the election chose the wrong log, which is
+   forbidden. If an operator compared logs to choose a node, the compared nodes count as voters.
 5. If the write was acknowledged with too few copies, the loss is forbidden whatever happened later.
 6. Otherwise, `apply_clauses` looks for a clause of the contract that covers what happened to the copies.
 
-A truncated copy counts as one that the node should still have, unless an earlier election was permitted to drop
-the write. A degraded acknowledgement guarantees only the copies that existed at the time. The write gets the full
-guarantee once an entry at the same or a later offset of the same history is acknowledged with all copies.
+A node that truncated its copy still counts as having it, unless an earlier election was permitted to drop the
+write. An acknowledgement marked as *degraded* guarantees only the copies that existed at the time. Such a write
+gets the full guarantee once it, or a later entry of the same log, is acknowledged with all copies.
 """
 
 from collections.abc import Collection, Sequence
@@ -71,7 +72,6 @@ class NodeEventClassifier:
         )
 
     def _primary_without_evidence(self, write: LedgerRow, copies: Sequence[Copy]) -> str | None:
-        """Return the write's primary if there is no evidence of what happened to its copy."""
         facts, primary = self._facts, self._facts.primary_of(write)
         known = {copy.node for copy in copies}
         known.update(gone.node for gone in facts.destructions if gone.disk and gone.until_ns >= write.call_ns)
@@ -120,7 +120,6 @@ class NodeEventClassifier:
     def _classify_dropped(
         self, write: LedgerRow, copies: tuple[Copy, ...], election: Elected
     ) -> Classification:
-        """Classify a write that `election` dropped. Earlier elections count if they caused truncations."""
         expected, gone, precedent = [], [], None
         for copy in self._on_guaranteed_medium(copies):
             if not copy.lost_by(election.at_ns + self._facts.tolerance_ns):
@@ -153,7 +152,6 @@ class NodeEventClassifier:
         return classification if classification is precedent else replace(classification, election=election)
 
     def _compared(self, write: LedgerRow, election: Elected) -> frozenset[str]:
-        """Return the nodes whose logs an operator compared for this election, after the write."""
         promotion = self._facts.promotion_of(election)
         return (
             self._facts.compared_nodes(promotion)
@@ -166,11 +164,7 @@ class NodeEventClassifier:
         return tuple(copy for copy in copies if copy.since_ns(medium) is not None)
 
     def _reason_to_truncate(self, write: LedgerRow, copy: Copy, before: Elected) -> Elected | None:
-        """Return the election before `before` that justifies the truncation of a copy.
-
-        The node followed the latest primary that lacked the write. An earlier primary in the same history may be
-        the one that dropped the write.
-        """
+        """Return an election, earlier than `before`, that justifies the truncation of a copy, or None."""
         assert write.epoch is not None and write.offset is not None and copy.lost_ns is not None
         until_ns = copy.lost_ns + self._facts.tolerance_ns
         earlier = [
@@ -183,7 +177,7 @@ class NodeEventClassifier:
         return first if first in earlier else followed
 
     def _guaranteed_ns(self, write: LedgerRow) -> int:
-        """Return the time until which a new copy counts as guaranteed. Only degraded writes have such a limit."""
+        """Return the time after which new copies are not guaranteed. Only a degraded write has such a limit."""
         if not (write.degraded and self._facts.contract.copies.degrades) or self._gained_full_guarantee(
             write
         ):
@@ -248,7 +242,7 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
 
     @property
     def heard(self) -> frozenset[str]:
-        """The nodes whose logs the election considered. In a plain promotion, this is only the promoted node."""
+        """The nodes whose logs were considered: the winner, and its voters or the nodes an operator compared."""
         by_hand = self.election.cause is Cause.OPERATOR
         return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
 
@@ -278,7 +272,6 @@ def apply_clauses(dropped: DroppedWrite) -> Classification:
 
 
 def _wrong_log(dropped: DroppedWrite) -> Classification | None:
-    """Classify the loss as forbidden if the winner or a voter had the write. Otherwise return None."""
     election = dropped.election
     before_ns = election.at_ns - dropped.tolerance_ns
     holders = {

@@ -11,7 +11,7 @@ from harness.api import Elected, Permit
 
 
 class LossStatus(enum.StrEnum):
-    """The status of a loss under the contract. The most severe status is listed first."""
+    """Whether the system's contract (its declared guarantees) permits a loss. The most severe status is first."""
 
     FORBIDDEN = "forbidden"
     UNPROVED = "unproved"
@@ -40,13 +40,13 @@ class Classification(Struct, frozen=True, kw_only=True):
     status: LossStatus
     reason: str
     how: str = ""
-    """The `ViolationKind` or the `Permit` as text. It becomes part of the key by which findings are grouped."""
+    """The `ViolationKind` or the `Permit` as text. Losses with the same value are reported together."""
     holders: tuple[str, ...] = ()
     """The nodes whose copies the election should have kept."""
     permit: Permit | None = None
     """The clause of the contract that permits the loss."""
     election: Elected | None = None
-    """The election that dropped the write from the surviving history."""
+    """The election whose winner lacked the write."""
     copies: tuple[Copy, ...] = ()
     """All copies that nodes reported."""
     injections: tuple[int, ...] = ()

@@ -1,11 +1,9 @@
-"""Classifies each lost write, using node events where possible and black-box evidence otherwise.
+"""Decides for each lost write whether the system's contract (its declared guarantees) permits the loss.
 
-`docs/explanation/verdicts.md` compares the results of the two methods on simulated runs.
-
-Both methods treat a switchover like a failover, after which `async` permits a loss and the other modes do not.
-However, a running primary can always wait for its successor to catch up. In every mode, `reclassify` therefore
-applies the contract's rule for switchovers instead. It reports a violation only if the switchover completed as
-requested and nothing else could have replaced the primary.
+The decision uses the nodes' own reports of their logs (`by_node_events`) where possible, and otherwise only what
+is visible from outside (`black_box`). Both methods treat a planned switchover like a failover, which may lose
+writes in the mode `async`. In a switchover, however, the primary can wait for its successor to catch up, so
+`reclassify` then applies the contract's separate rule for switchovers.
 """
 
 from collections import defaultdict
@@ -36,18 +34,18 @@ from checkers.evidence.text import at, names
 from harness.api import Effect, Injection, Permit, checker
 
 _BATCH_SIZE = 50_000
-"""The number of writes whose copies are looked up together. Each takes half a kilobyte."""
+"""The number of writes whose copies are looked up together. Each needs about 500 bytes of memory."""
 
 
 class LostElement(Struct, frozen=True):
-    """One lost element and its classification."""
+    """A lost write of one value to one key, and its classification."""
 
     write: LedgerRow
     classification: Classification
 
 
 class LossClassifier:
-    """Classifies the elements that the final primary's final state lacks.
+    """Classifies the writes that are missing from the final state.
 
     If a fault does not declare its effects, a loss is forbidden only if no possible effect would permit it.
     """
@@ -64,7 +62,7 @@ class LossClassifier:
         self._by_reports = NodeEventClassifier(facts, self.copies)
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
-        """Classify rows of the ledger. Rows with a log entry come first, by epoch and offset."""
+        """Classify rows of `facts.ledger`. The results are ordered by epoch and offset, if those are known."""
         if guarantee := self._facts.run.guarantee:
             for lost in self._classify(rows):
                 reason = f"the scenario guarantees that {guarantee}; {lost.classification.reason}"
@@ -94,7 +92,6 @@ class LossClassifier:
     def _allow_for_unknown_effects(
         self, found: Classification, assume_all_effects: Classification
     ) -> Classification:
-        """Change forbidden to unproved if a fault with undeclared effects may have permitted the loss."""
         if (
             self._why_inconclusive
             and found.status is LossStatus.FORBIDDEN
@@ -151,7 +148,7 @@ class LossClassifier:
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
     def _allow_for_forced_promotion(self, found: Classification, trace: WriteTrace) -> Classification:
-        """Change a violation to unproved if an election could not know of a forced primary's degraded writes."""
+        """Change a violation to unproved if voters may not have known of writes made after a forced promotion."""
         forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
         if (
             forced
@@ -194,7 +191,7 @@ _SUCCESSOR_LACKED = (
 
 
 def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_ns: int) -> Classification:
-    """Apply the rule for switchovers to a write that was lost by `until_ns`. Return `found` if none applies."""
+    """Revise the classification `found` if a switchover that began by `until_ns` replaced the write's primary."""
     if (switchover := _switchover_ending_term(facts, write, until_ns)) is None:
         return found
     permitted_as_failover = found.permit in _AFTER_A_FAILOVER
@@ -215,7 +212,6 @@ def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_n
 
 
 def _switchover_ending_term(facts: RunFacts, write: LedgerRow, until_ns: int) -> Injection | None:
-    """Return the switchover that ended the term in which the primary accepted the write, if there is one."""
     for each in facts.switchovers:
         terms, primary = facts.run.derived(Terms), facts.primary_of(write)
         if each.from_ns > until_ns or primary in each.targets:

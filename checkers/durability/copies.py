@@ -1,25 +1,22 @@
 """Checks that each write had the guaranteed copies when it was acknowledged.
 
-Too few copies are a violation even if nothing crashes. The evidence is the node events up to the time at which the
-client received the acknowledgement:
+Too few copies are a violation even if nothing crashes. The evidence is the faults and the node events, which are
+the nodes' own reports of what they stored. The rules are:
 
-- A copy counts if its node had reported it by then, even if a fault destroyed it before the reply arrived.
+- A copy counts if its node had reported it by the time of the reply, even if a fault had destroyed it since.
 - An unreported copy did not exist, provided that the node's events are complete. A node emits its events in order
   and before it acts, so any later event of the same process proves that they are complete.
-- A node had no copy if the write could not reach it between the first call and the reply. This applies if the node
-  was killed, paused or without power, or if evidence shows that every path to it was blocked.
-- A node had no copy on disk if its flushes were stalled from the first call until the reply, whatever it reports.
-  The node may have had the write in memory and flushed it later, so a stall never permits a loss.
-- Otherwise the copy is unknown, because the node's events end near that time or its next event is a restart. The
-  result is inconclusive if the unknown copies would be enough, and a violation if they would not.
-- A disk that fakes its flushes counts as having everything written meanwhile, because its node cannot detect that.
-- If the system may degrade, a degraded acknowledgement guarantees the primary's disk and the nodes that were last
-  reported as in sync. If that set changed between the call and the return, any version of the set is enough.
+- A node had no copy if it was down, paused or partitioned away from the write's invocation until the reply.
+- A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports.
+- Otherwise the copy is unknown. If the guarantee depends on unknown copies, the result is inconclusive.
+- A disk that fakes its flushes counts as having every write, because its node cannot detect the fault.
+- Some systems may *degrade*, that is, continue with fewer copies. An acknowledgement marked as degraded guarantees
+  copies on the primary's disk and on the replicas that were in sync at some moment during the write.
 - If the system degrades without telling clients, any write after a fault guarantees only the primary's disk. A
   stall or a partition that is much shorter than the system's timeouts does not count as such a fault.
 
-For a system without node events, this checker can prove that there were too few copies, but never that there were
-enough. In that case, a copy also counts as missing if its confirmation had no path back to the primary.
+Without node events, this checker can prove that there were too few copies, but never that there were enough. A
+copy then also counts as missing if the replica had no network path on which to confirm it to the primary.
 """
 
 from collections.abc import Iterator
@@ -58,7 +55,6 @@ class CopiesAtAck(Checker):
     needs_only_events = True
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Check every acknowledged write. This takes about 4 µs per write."""
         facts = RunFacts(run)
         copies = count_copies(facts)
         ledger = facts.ledger

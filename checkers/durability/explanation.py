@@ -1,8 +1,8 @@
 """Writes the explanations of lost writes.
 
 `loss_explanation` lists everything that happened to one write: which node acknowledged it, which nodes had copies,
-and what destroyed them. `loss_diagnosis` summarizes a group of lost writes in one sentence and a few steps, using
-the first write as the example. Without node events, both can mention only client operations and faults.
+and what destroyed them. `loss_diagnosis` summarizes a group of lost writes in one sentence and a short timeline.
+Copies and elections appear only if the system emits node events, which are the nodes' own reports about them.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -113,17 +113,18 @@ def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
 def _explained_by(
     found: Classification, ids: Sequence[int], *, reports: bool
 ) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
-    """Return the findings that could explain these losses, and the writes that such a finding must involve.
+    """Return the kinds of finding that could be the cause of these losses, and the writes that they must involve.
 
-    A corrupt state spreads through snapshots, so other checkers see only part of it. In that case, it is enough
-    that the finding involves one of the writes.
+    If a write is in the log but not in the state, other checkers may see only some of the affected writes. It is
+    then enough that their finding involves one of them.
     """
     logs = ("retention", "truncation", "durability/unique-epochs")
     if found.status is not LossStatus.FORBIDDEN:
         return (), ()
     if found.how == ViolationKind.NOT_IN_STATE:
         return ("durability/atomicity", "convergence", *logs), [ids]
-    if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):  # One copy would have been enough.
+    if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):
+        # The election knew of a copy, so a shortage of copies cannot be the cause.
         return logs, list(zip(ids))
     copies = ("copies",) if reports else ()  # Without node events, `copies` detects only some missing copies.
     return (*copies, *logs, *(() if found.election else ("convergence",))), list(zip(ids))
@@ -168,7 +169,6 @@ def _acknowledgement_step(facts: RunFacts, lost: LostElement) -> ExplanationStep
 def _explain_dropped(
     facts: RunFacts, lost: LostElement, election: Elected, *, one: bool
 ) -> tuple[str, list[ExplanationStep]]:
-    """Return the sentence and the last steps for a write that an election dropped."""
     found, writes = lost.classification, "the write" if one else "the writes"
     holders, kind = listed(found.holders), found.how
     chosen = "promoted" if election.cause is Cause.OPERATOR else "elected"
@@ -208,7 +208,6 @@ def _explain_dropped(
 
 
 def _describe_log_gap(facts: RunFacts, election: Elected, voter: str) -> str:
-    """Compare the winner's log with the log that a voter had reported by then."""
     end = position_at(facts.run, voter, election.at_ns - facts.tolerance_ns - 1).memory
     if (gap := end - election.log_offset) > 0:
         return f"its log was {gap:,} {'entry' if gap == 1 else 'entries'} shorter than that of {voter}"
@@ -224,7 +223,6 @@ def _explain_without_election(
     one: bool,
     alone: bool,
 ) -> tuple[str, list[ExplanationStep]]:
-    """Return the sentence and the last steps for a write that no reported election dropped."""
     found, final_primary, primary = lost.classification, facts.run.final_primary, facts.primary_of(lost.write)
     writes = "the write" if one else "the writes"
     acknowledged, missing = _acknowledgement_step(facts, lost), _final_read_step(facts, lost)
@@ -252,9 +250,8 @@ def _explain_without_election(
             sentence += " while it was isolated from all replicas"
         elif faults and faults[0] not in later and not (last or handovers):
             sentence += f", during {fault_name(faults[0])}"
-        if not (
-            last or successor
-        ):  # Prefer a kill, which discards data that the process has not yet written.
+        if not (last or successor):
+            # Prefer a kill, which discards data that the process has not yet written.
             last = min(later, key=lambda each: not each.has_effect(Effect.KILLED), default=None)
         after = f"after {fault_name(last)} at {at(last.from_ns)}, " if last else ""
         sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), successor)}."
@@ -266,7 +263,6 @@ def _explain_without_election(
 
 
 def _describe_aftermath(facts: RunFacts, faults: Sequence[Injection], successor: LedgerRow | None) -> str:
-    """Describe what happened between a write's acknowledgement and the final read."""
     if successor is None:
         return f"{facts.run.final_primary} lacked the write in the end"
     for each in faults:
@@ -299,7 +295,7 @@ def _final_read_step(facts: RunFacts, lost: LostElement) -> ExplanationStep:
 
 
 COPIES = 3
-"""If a node stored and lost an entry more often than this, the explanation leaves out the copies in the middle."""
+"""The maximum number of copies shown for a node that repeatedly stored and lost the same entry."""
 
 
 VERDICTS: Mapping[LossStatus, Verdict] = {
@@ -317,7 +313,7 @@ _GONE = {
 
 
 def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
-    """Return the explanation of a lost write: the events in order, and then the classification."""
+    """Return a finding with the timeline of a lost write, followed by its classification."""
     ids = {*lost.classification.injections, *(injection.id for injection in destroying_faults(facts, lost))}
     injections = [injection for injection in facts.run.injections if injection.id in ids]
     events = [

@@ -1,6 +1,6 @@
 """Checks for corrupt data, in the results of reads and in the files of the nodes.
 
-`integrity_violations` finds what no contract permits under any fault: failed writes that took effect, values that
+`integrity_violations` finds what is never permitted under any fault: failed writes that took effect, values that
 no client wrote, and writes that were duplicated, partly applied or reordered.
 
 `Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
@@ -45,7 +45,7 @@ EXPLANATIONS = 10
 
 
 class _Damage(Struct, frozen=True):
-    """A finding about `write`. `read` showed the error `what` in `key`. None means the final read."""
+    """A corrupt value of `key`, which `what` describes. `read` is None if the final read showed it."""
 
     finding: Finding
     key: str
@@ -96,7 +96,6 @@ def _diagnosis(facts: RunFacts, clause: str, title: str, damages: Sequence[_Dama
 
 
 def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
-    """Find failed writes that took effect."""
     ledger, although = facts.ledger, "although the client had reported that this write certainly failed"
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
         finding = violation(
@@ -114,7 +113,6 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
 
 
 def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
-    """Find elements that nobody wrote."""
     for key, value in facts.ledger.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
@@ -127,7 +125,6 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
 
 
 def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
-    """Find elements that a list shows twice."""
     for (key, value), read_summary in facts.run.derived(AnomalousReads).repeated.items():
         finding = violation(
             f"{key}={value} was written once, and is in its list more than once", str(read_summary)
@@ -139,8 +136,8 @@ def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
 def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
     """Find operations with several writes of which only some survived.
 
-    A `peek` reads all its keys at one moment. An operation with an unknown outcome may take effect between two
-    peeks, so it is not a violation if only the earlier peek lacks its writes.
+    The final state is fetched in several reads. An operation with an unknown outcome may take effect between two
+    of them, so it is not a violation if only the earlier read lacks its writes.
     """
     ledger = facts.ledger
     if not len(ledger.id):
@@ -179,7 +176,6 @@ def _missed(
 
 
 def _find_order_violations(facts: RunFacts) -> Iterator[_Damage]:
-    """Find reads of lists that the final list contradicts."""
     for disorder in facts.run.derived(AnomalousReads).order_violations:
         how = "without" if disorder.missing else "before"
         finding = violation(
@@ -199,8 +195,8 @@ def _elements(writes: Sequence[LedgerRow]) -> str:
 def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
     """Find counters whose final value is out of bounds. Increments cannot be checked one by one, only as a sum.
 
-    The lower bound is the sum of the acknowledged increments that the surviving history certainly contains. The
-    upper bound is the sum of all increments that may have happened.
+    The lower bound is the sum of the acknowledged increments that no failover can have dropped. The upper bound is
+    the sum of all increments that may have happened.
     """
     history, least, most = facts.run.history, Counter[str](), Counter[str]()
     failed = Counter[str]()
@@ -223,7 +219,6 @@ def _impossible_counters(facts: RunFacts) -> Iterator[Finding]:
 
 
 def _diagnose_counter(facts: RunFacts, key: str, final: int, possible: range, failed: int) -> Diagnosis:
-    """Diagnose a wrong counter. An excess is attributed to failed increments only if their sum can explain it."""
     least, most = possible.start, possible.stop - 1
     history, refused = facts.run.history, 0 < final - most <= failed
     if final < least:
@@ -261,7 +256,6 @@ class Integrity(Checker):
     name = "integrity"
 
     def fits(self, run: RecordedRun) -> bool:
-        """Return whether the system has checked its files."""
         return bool(run.inspections)
 
     def check(self, run: RecordedRun) -> CheckResult:

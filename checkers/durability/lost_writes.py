@@ -1,8 +1,8 @@
-"""Checks that every acknowledged write survived the faults, or that the contract permits its loss.
+"""Checks that every acknowledged write survived, unless the system's contract (its guarantees) permits the loss.
 
-An element is lost if its write was acknowledged and the final state of the final primary lacks it. Only writes
-whose keys were read at the end can count as lost. `checkers.durability.classifier` classifies each loss, and
-`checkers.durability.integrity` finds corrupt data.
+A write is lost if it was acknowledged, its key was read from the primary at the end of the run, and that read
+lacks it. `checkers.durability.classifier` classifies each loss, and `checkers.durability.integrity` finds corrupt
+data.
 
 The result is inconclusive if no write was acknowledged, or if the final state could not be read.
 """
@@ -54,7 +54,6 @@ class Durability(Checker):
     name = "durability"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Check the run in two passes over its history."""
         facts = RunFacts(run)
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
@@ -125,7 +124,6 @@ def _diagnose_reused_epoch(
 
 
 def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
-    """Yield an inconclusive finding if no write was acknowledged or the final reads are incomplete."""
     ledger, final_primary = facts.ledger, facts.run.final_primary
     acknowledged = ledger.acknowledged()
     if not acknowledged.any():
@@ -169,7 +167,6 @@ def _missing_key_error(facts: RunFacts, rows: Sequence[int]) -> str:
 
 
 def _summarize_other_violations(others: Sequence[Finding]) -> str:
-    """Summarize the violations other than losses."""
     titles = [finding.title for finding in others if finding.verdict is Verdict.FAILED]
     if not titles:
         return ""
@@ -196,12 +193,12 @@ class LossTotals:
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        """The times of the first and the last lost acknowledgement of each injection."""
+        """For each injection, when the first and the last write that it caused to be lost were acknowledged."""
         for loss in losses:
             self._add(loss)
 
     def counts(self) -> dict[str, int]:
-        """Count the lost operations. Each counts once, under the worst status of its elements."""
+        """Count the lost operations. One that wrote several values counts once, under its most severe status."""
         counts, counted = {}, np.zeros(0, np.int64)
         for status in LossStatus:
             ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
@@ -212,8 +209,8 @@ class LossTotals:
     def rpo(self) -> dict[str, Any]:
         """Return the measured RPO in operations, bytes and seconds.
 
-        The seconds run from the oldest lost acknowledgement to the fault that caused the loss. If the primary kept
-        acknowledging during the fault, they run to the last lost acknowledgement.
+        The RPO in seconds is the time from the acknowledgement of the oldest lost write to the fault that caused
+        the loss. If the primary kept acknowledging writes during the fault, it extends to the last lost one.
         """
         ages = [
             max(self._began[injection], last) - first

@@ -7,8 +7,8 @@ node must refuse to start rather than drop entries. If the power also failed, th
 last entries from a torn write, so it may drop them.
 
 A node may refuse to use its disk only if a fault damaged the disk. Any other refusal is a violation, unless
-something outside the run may have damaged the disk, which makes it inconclusive. That is possible if other
-programs can write to the disk, or if the node's process exited unexpectedly earlier on a real machine.
+something outside the run may have caused the damage. The result is therefore inconclusive if other programs can
+write to the disk, or if the node's process had exited unexpectedly on a real machine.
 
 `Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrongly truncated
 entry is usually fetched again a moment later, and is lost only if the primary crashes in between, so the
@@ -16,7 +16,7 @@ truncation itself counts as the violation. Truncations are compared with the log
 election (see `checkers.evidence.epochs`). They are not compared with the final state, because a second failover
 can bring an entry back.
 
-Only reported truncations of acknowledged entries are checked. Installing a snapshot truncates the entries that the
+Both checkers rely on the events that nodes report. Installing a snapshot counts as truncating the entries that the
 snapshot lacks. Compaction, a new disk and a power failure do not count as truncations.
 """
 
@@ -100,13 +100,11 @@ class _DurableLog:
         """Tuples of (epoch, first offset, last offset, time of the event), sorted by offset and disjoint."""
 
     def store(self, event: Stored) -> None:
-        """Record entries that are new on the disk."""
         if event.medium is Medium.DISK and (not self._ranges or self._end() < (event.epoch, event.last)):
             self._truncate(event.first)
             self._ranges.append((event.epoch, event.first, event.last, event.at_ns))
 
     def apply(self, event: NodeEvent) -> Iterator[Finding]:
-        """Process a node event other than `Stored`, and yield the resulting findings."""
         match event:
             case Truncated(first=first):
                 self._truncate(first)
@@ -175,7 +173,6 @@ class _DurableLog:
         return self._with_explanation(diagnosis, started.at_ns, f"starts with {log}", kind)
 
     def _with_explanation(self, diagnosis: Diagnosis, at_ns: int, action: str, kind: str) -> Diagnosis:
-        """Add the explanation: the last entry that the node stored, its last fault, and what the node did next."""
         reports = (
             ExplanationStep(reported_ns, f"{self._node} reports entry {last} of epoch {epoch} on its disk")
             for epoch, _, last, reported_ns in self._ranges[-1:]
@@ -188,7 +185,6 @@ class _DurableLog:
         return epoch, last
 
     def _truncate(self, first: int) -> None:
-        """Forget all entries from `first` on."""
         while self._ranges and self._ranges[-1][2] >= first:
             epoch, begin, _, at_ns = self._ranges.pop()
             if begin < first:
@@ -208,7 +204,7 @@ class _DurableLog:
 
 
 EXPLANATIONS = 10
-"""The number of truncations that get an explanation, violations first. The summary counts all."""
+"""The maximum number of truncations that get a finding. Violations take priority over inconclusive results."""
 
 
 class Truncation(Checker):
@@ -218,7 +214,6 @@ class Truncation(Checker):
     needs_only_events = True
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Check the run in O(events), plus one pass over the writes for each suspicious truncation."""
         if not run.reports:
             return not_applicable(self.name, "the system does not report truncations of its logs")
         truncations = [event for event in run.events if isinstance(event, Truncated)]
@@ -304,7 +299,7 @@ def _describe_truncation(truncation: Truncated) -> str:
 
 
 def _reach(lineage: Lineage, truncation: Truncated) -> int | None:
-    """Return the last offset of the truncated epoch that the followed primary held, or None if unknown."""
+    """Return the last offset of the truncated epoch in the new primary's log, or None if it is unknown."""
     ambiguous = min((lineage.reliable_below, *(first.epoch for first, _ in lineage.rivals)))
     if (
         truncation.follows is None

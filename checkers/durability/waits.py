@@ -1,13 +1,11 @@
 """Measures which copies the system waits for before it acknowledges a write.
 
-This checker runs only in the probe and never reports a violation. Violations come from the checker `copies`. The
-probe stalls the flushes or blocks the links of one set of nodes at a time. This module calls both a *stall*.
+This checker never reports a violation. It analyzes the *probe*, a run in which `acked verify` stalls the flushes
+or blocks the links of one set of nodes at a time. This module calls both a *stall*.
 
-- The system does not wait for a set of nodes if even one write is called and acknowledged during a stall.
-- The system waits for the set if no write is acknowledged during its stalls, at least two stalls last several
-times
-  as long as a typical write, and a delayed write is acknowledged afterward. A slow or refused write is no
-  evidence.
+- The system does not wait for a set of nodes if even one write is invoked and acknowledged during a stall.
+- The system waits for the set if no write is acknowledged during its stalls, writes are blocked in at least two
+  stalls for several times their usual latency, and one of those writes is acknowledged afterward.
 - In any other case, there is no measurement.
 """
 
@@ -66,22 +64,20 @@ class Waits(Checker):
 
 
 class _StalledSet(Struct, frozen=True, kw_only=True):
-    """The results of the stalls of one set of nodes."""
-
     copy: Copy
     nodes: frozenset[str]
     called: int
     passed: int
-    """The number of writes that were both called and acknowledged during a stall."""
+    """The number of writes that were both invoked and acknowledged during a stall."""
     waits: bool
     short: bool
     """Whether one of those writes had too few copies."""
     ignored: bool
-    """Whether a write acknowledged during a stall was ignored because it was degraded or had another primary."""
+    """Whether an acknowledgement was ignored because it came from another primary or was marked as degraded."""
 
 
 def measure(run: RecordedRun) -> Measurement:
-    """Return, for each type of copy, what the contract guarantees and what the stalls measured."""
+    """Return the guaranteed and the measured number of copies on the primary's disk and on the replicas."""
     facts = RunFacts(run)
     sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
     for unmeasured in _guarantees(run.contract, run.first_primary):
@@ -165,7 +161,7 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
 
 
 def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
-    """Return the copy that an injection stalled, and the time in which it did so on all its targets."""
+    """Return the type of copy that an injection stalled, and the interval in which all targets were stalled."""
     if not (during := proven_interval(injection)) or injection.spared or not injection.primary:
         return None
     if spans := injection.flushes_stalled.values():
@@ -175,14 +171,14 @@ def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
 
 
 def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
-    """Return the rows whose acknowledgement cannot be explained by another primary or by degraded operation."""
+    """Return the writes that the expected primary acknowledged. For replica copies, omit degraded writes."""
     ledger = facts.ledger
     regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
 
 def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """Measure the primary's disk. A second set also stalls enough replicas that a majority needs the primary."""
+    """Measure whether writes wait for the primary's disk. A larger set, if any, also includes replicas."""
     if sets and sets[-1].passed:
         return _with_measurement(unmeasured, 0, "does NOT wait", sets[-1])
     if sets and sets[0].waits and len(sets[0].nodes) == 1:
@@ -193,7 +189,7 @@ def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> M
 
 
 def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """Measure the replicas, as the weakest rule that explains the stalls of single replicas and of larger sets."""
+    """Return the smallest number of required replicas that explains the results of all stalls."""
     replicas, passing = unmeasured.nodes, [each for each in sets if each.passed]
     if passing and len(passing[-1].nodes) == replicas:
         return _with_measurement(

@@ -1,7 +1,4 @@
-"""Finds reads that contradict the final state.
-
-Each read costs a few set operations. A read that agrees with the final state takes no memory.
-"""
+"""Finds reads that contradict the final state. An *element* is one value written to one key."""
 
 from array import array
 from collections import defaultdict
@@ -60,9 +57,9 @@ class AnomalousReads:
         self.absent: dict[Element, ReadSummary] = {}
         """The first read of each element that is missing from the final state."""
         self.last_shown: dict[Element, dict[str, int]] = {}
-        """For each `absent` element and each node, the call time of the last read that showed the element."""
+        """For each `absent` element and each node, when the last read that showed the element was invoked."""
         self.reads: dict[tuple[str, str], list[ReadSummary]] = defaultdict(list)
-        """Each `get`, and each `peek` of a promoted node, by node and key. Only keys that lack a write appear."""
+        """The reads that a primary may have answered, by node and key. Only keys with a missing write appear."""
         self.any_shown = False
         """Whether a read showed an element before the clients stopped."""
         self.saw_absent = array("q")
@@ -138,9 +135,9 @@ def _record_first_read(
 class _Order:
     """Finds reads of lists that certainly contradict the final list.
 
-    Two acknowledged appends that survive must keep their order. However, a stale primary may have accepted and
-    shown another attempt of the same call. After a failover, the order is therefore checked only if every readable
-    write had enough copies to survive.
+    Two acknowledged appends that survive must keep their order. However, a client may have sent the same append to
+    both an old and a new primary, which can order it differently. After a failover, the order is therefore checked
+    only if every readable write had enough copies to survive.
     """
 
     def __init__(self, facts: RunFacts) -> None:
@@ -176,7 +173,6 @@ class _Order:
         )
 
     def _acknowledged(self, key: str) -> dict[int, int]:
-        """Return when each element of a list was acknowledged."""
         ledger, rows = self._ledger, self._facts.rows_of(key)
         rows = rows[ledger.outcome[rows] == OK]
         return dict(zip(ledger.value[rows].tolist(), ledger.return_ns[rows].tolist(), strict=True))

@@ -1,8 +1,8 @@
 """Finds the transactions that belong to a branch of the log that a failover discarded.
 
-After a permitted loss, the log has two branches. A read of the discarded branch contradicts later reads, even if
-each branch is correctly isolated. Isolation is therefore checked only on the surviving branch, which includes
-everything before the fork. The checkers `durability` and `dirty-read` still check every write that is left out.
+If a failover loses writes, the log forks into a discarded and a surviving branch. Reads of the two may contradict
+each other even if transactions are correctly isolated. Isolation is therefore checked only on the surviving
+branch, including everything before the fork. The checkers `durability` and `dirty-read` report the lost writes.
 """
 
 from msgspec import Struct
@@ -19,15 +19,15 @@ class LostBranches(Struct, frozen=True):
     """The operations that depend on a discarded branch of the log."""
 
     ids: frozenset[int] = frozenset()
-    """The acknowledged operations whose results need not be consistent with the surviving history."""
+    """The ids of the acknowledged operations whose results need not be consistent with the surviving branch."""
     orphans: tuple[tuple[Operation, LedgerRow], ...] = ()
     """Each transaction that survived although it had read a lost write, together with that write."""
 
 
 def lost_branches(run: RecordedRun) -> LostBranches:
-    """Find the operations that wrote or read a lost element, or whose result came from a dropped log entry.
+    """Find the operations that wrote or read a lost value, or whose result came from a discarded log entry.
 
-    An operation that only read surviving elements saw a state from before the fork, whichever node answered.
+    An operation that read only surviving values saw a state from before the fork, whichever node answered.
     """
     facts = RunFacts(run)
     ledger = facts.ledger
@@ -50,8 +50,8 @@ def lost_branches(run: RecordedRun) -> LostBranches:
 def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
     """Return whether the answer may come from a log entry that the final primary lacks.
 
-    The elements alone do not show this, because a client may have sent one write to the primaries of both
-    branches. A `get` has no log entry. It belongs to the surviving history if it shows a prefix of the final list.
+    The final values alone do not show this, because a client may have sent one write to the primaries of both
+    branches. A `get` has no log entry. It belongs to the surviving branch if it shows a prefix of the final list.
     """
     if operation.epoch is None or not facts.run.reports:
         return False

@@ -1,11 +1,10 @@
 """Finds the nodes that had a copy of each write when it was acknowledged, and decides whether they were enough.
 
-At the acknowledgement, a node's copy is on disk, in memory, absent or unknown. Node events show which copies
-certainly existed. Node events, partitions, crashes and flush stalls show which copies certainly did not exist.
-The rules are listed in `checkers.durability.copies`.
+At the acknowledgement, a node's copy is on disk, in memory, absent or unknown. The evidence is the faults and the
+node events, which are the nodes' own reports of what they stored. `checkers.durability.copies` lists the rules.
+A *degraded* acknowledgement is one that a primary sent while it was running with fewer copies than usual.
 
-A write can travel over any path of open links, including a path through a witness, but not through a client. A
-one-way partition blocks only that direction. `Reachability` computes the nodes that a write may have reached.
+A write can travel over any path of open links, including a path through a witness, but not through a client.
 """
 
 from bisect import bisect_right
@@ -41,10 +40,7 @@ class _Interval(Struct, frozen=True, kw_only=True):
 
 
 class Reachability:
-    """Computes which nodes could reach each other at each time. Get an instance with `run.derived(Reachability)`.
-
-    Interval i ends at `changes_ns[i]`.
-    """
+    """Computes which nodes could reach each other and when. Get an instance with `run.derived(Reachability)`."""
 
     def __init__(self, run: RecordedRun) -> None:
         self._contract = run.contract
@@ -78,7 +74,7 @@ class Reachability:
         self._spread = cache(self._remaining_holders)
 
     def reached(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
-        """Return the nodes that may have stored by `until_ns` what `origin` received at `since_ns`.
+        """Return the nodes that a write sent to `origin` at `since_ns` may have reached by `until_ns`.
 
         The result may be too large but is never too small, so it is safe to base a violation on it. A link counts
         as open if it was open at any moment, and a node counts as up if it was up at any moment.
@@ -93,7 +89,7 @@ class Reachability:
     def left(
         self, origin: str | None, since_ns: int, until_ns: int, *, without: Nodes = frozenset()
     ) -> Nodes:
-        """Return the nodes that may still have a copy at `until_ns` of what `origin` received at `since_ns`.
+        """Return the nodes that may, at `until_ns`, still have a write that was sent to `origin` at `since_ns`.
 
         Faults destroy copies, and running nodes replicate their copies. The nodes in `without` never received a
         copy. An `origin` of None means any node.
@@ -138,7 +134,7 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
 
 
 InSyncSets = tuple[frozenset[str], ...]
-"""The in-sync sets of a degraded acknowledgement. The primary and all nodes of one set must have the write."""
+"""The sets of replicas that were in sync during a degraded write. The primary and one whole set must have it."""
 
 _DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
 
@@ -179,7 +175,7 @@ class Holders(Struct, frozen=True, kw_only=True):
 
 
 class Copies(Struct, frozen=True, kw_only=True):
-    """The copies of all acknowledged writes. Each array has one item for each row of the ledger."""
+    """The copies of all acknowledged writes. Each array has one item for each row of `RunFacts.ledger`."""
 
     traced: Mask
     """The acknowledged rows whose reply gave an epoch and an offset."""
@@ -265,11 +261,10 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
 
 
 def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
-    """Return the nodes that each row could reach before its reply, as codes and a table of sets.
+    """Return the nodes that each write could reach before its reply, as indexes into a list of node sets.
 
-    Without node events, a node counts only if its confirmation could also reach the primary, because a primary
-    must not acknowledge an unconfirmed copy. If several nodes may have received the write first, the choice that
-    is most favorable to the system is used.
+    Without node events, a node counts only if its confirmation could also reach the primary. If several nodes may
+    have received the write first, the choice that is most favorable to the system is used.
     """
     ledger, reach = facts.ledger, facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
@@ -289,7 +284,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
 
 
 def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, bool, int]:
-    """Return a sort key that prefers nodes that satisfy the full guarantee, then that of a degraded write."""
+    """Return a sort key that ranks a set of nodes higher the closer it comes to satisfying the guarantee."""
     disks = nodes - unflushed
     enough = any(contract.enough(primary=node, on_disk=disks, in_memory=nodes) for node in disks)
     return enough, bool(disks), len(nodes)
@@ -313,7 +308,7 @@ def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) 
 
 
 def _unflushed(facts: RunFacts, rows: Ints, node: str) -> Mask:
-    """Return the rows whose call and reply lie within one stall of a node's flushes."""
+    """Return the writes that were invoked and acknowledged within one stall of a node's flushes."""
     spans = sorted(span for each in facts.run.injections if (span := each.flushes_stalled.get(node)))
     if not spans:
         return np.zeros(len(rows), np.bool_)
@@ -334,7 +329,7 @@ def _first_report(facts: RunFacts, rows: Ints, node: str, medium: Medium) -> Int
 
 
 def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...]]:
-    """Return the node that acknowledged each row, as codes and a table of names."""
+    """Return the node that acknowledged each write, as indexes into a tuple of names."""
     ledger, elections = facts.ledger, facts.lineage.elections
     primaries = (*ledger.nodes, *(each.node for each in elections.values()), _only_primary(facts), None)
     unnamed = ledger.node[rows] < 0
@@ -352,7 +347,7 @@ def _only_primary(facts: RunFacts) -> str | None:
 
 
 def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
-    """Return the in-sync sets that each row requires, as codes and a table of values."""
+    """Return the in-sync sets that each write requires, as indexes into a list of `InSyncSets`."""
     codes = np.zeros(len(rows), dtype=np.int64)
     found: dict[InSyncSets, int] = {(): 0}
     if facts.contract.copies.degrades_silently:
@@ -368,7 +363,6 @@ def _demands(facts: RunFacts, rows: Ints) -> tuple[Ints, list[InSyncSets]]:
 
 
 def _demand(facts: RunFacts, write: LedgerRow) -> InSyncSets:
-    """Return the in-sync set of each state that the primary was in between the call and the return."""
     states = facts.reports.degraded_states(
         facts.primary_of(write), write.epoch, from_ns=write.call_ns, until_ns=write.end_ns
     )
@@ -391,7 +385,7 @@ def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_
 
 
 def _distinct(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:
-    """Return the first index of each distinct row of a table, and the pattern number of every row."""
+    """Deduplicate the rows of a table. Return where each distinct row first occurs, and a number for each row."""
     first, code = np.zeros(min(length, 1), np.int64), np.zeros(length, np.int64)
     for column in columns if length else ():
         combined = code * (int(column.max()) + 1) + column

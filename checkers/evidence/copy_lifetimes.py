@@ -1,8 +1,7 @@
 """Computes the lifetime of each copy of a log entry: when a node stored it, where, and what destroyed it.
 
-A copy exists from the node event that announces it until a fault or a truncation destroys it. The log position
-that a node reports after a restart is ignored, because the node must keep every flushed copy that no fault
-destroyed.
+A copy exists from the moment its node reports it in a node event until a fault or a truncation destroys it. A
+restart with a shorter log does not end a copy's lifetime, because the node should have kept every flushed entry.
 """
 
 import enum
@@ -23,7 +22,7 @@ class CopyLoss(enum.StrEnum):
 
     WIPED = "wiped"
     DAMAGED = "damaged"
-    """A fault damaged the disk in a way that no contract has to tolerate."""
+    """A fault damaged the disk in a way that no system has to tolerate."""
     UNFLUSHED = "unflushed"
     """The node lost power while the copy was only in memory."""
     TRUNCATED = "truncated"
@@ -52,7 +51,7 @@ class Copy(Struct, frozen=True, kw_only=True):
 
 
 class _Incident(Struct, frozen=True, kw_only=True):
-    """A truncation or fault that affects offsets `first` to `last`, if stored by the event at position `until`."""
+    """A truncation or fault that may destroy copies. `until` is the index of the last node event before it."""
 
     loss: CopyLoss
     from_ns: int
@@ -63,10 +62,7 @@ class _Incident(Struct, frozen=True, kw_only=True):
 
 
 def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
-    """Return the copies of each entry of `epoch` at `offsets` (sorted), by node and time.
-
-    The cost for each node is O(incidents * (node events + offsets)).
-    """
+    """Return the copies of each entry of `epoch` at the sorted `offsets`, ordered by node and time."""
     found: list[list[Copy]] = [[] for _ in range(len(offsets))]
     for node in facts.reports.nodes:
         for index, copy in _copies_on_node(facts, node, epoch, offsets):
@@ -106,8 +102,8 @@ def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> It
 def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
     """Return the truncations and faults that affect a node's copies of the entries of `epoch`, in order.
 
-    At equal positions, a truncation precedes a fault. A truncation of an entry that has the same offset but
-    belongs to another history does not affect these copies.
+    The same offset can hold different entries on different branches of the log. A truncation is therefore limited
+    to the offsets at which the truncated branch contains entries of `epoch`.
     """
     found = []
     for position, truncation in facts.reports.truncations(node):
@@ -144,7 +140,7 @@ def _first_stored(
 ) -> list[int]:
     """Return when the node first reported each entry, either in `epoch` or in a later epoch that contains it.
 
-    Only node events at positions with within[0] < position <= within[1] are considered.
+    Only node events whose index i satisfies within[0] < i <= within[1] are considered.
     """
     after, until = within
     first_ns = np.full(len(offsets), NEVER, dtype=np.int64)

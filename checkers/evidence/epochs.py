@@ -1,8 +1,8 @@
-"""Builds the tree of epochs, which shows the history that each election continued and the entries that it dropped.
+"""Builds the tree of epochs, which shows the log that each election continued and the entries that it dropped.
 
-An epoch (Raft's term) and an offset identify a log entry. A new primary whose log ends at (`log_epoch`,
-`log_offset`) continues that history, and every follower truncates the later entries of the older epoch. The
-elections alone therefore determine which entries the surviving history must contain.
+An epoch (Raft's term) and an offset identify a log entry. A new primary continues its own log, which ends at
+(`log_epoch`, `log_offset`), and every follower truncates any later entries of older epochs. The elections alone
+therefore determine which entries the final log must contain.
 
 Epoch numbers increase, with one exception. If an operator promotes a node whose disk was destroyed, the node
 consults no other node and may reuse an old number. From then on, the elections cannot be used as evidence.
@@ -32,7 +32,7 @@ class Lineage(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, events: Iterable[NodeEvent]) -> "Lineage":
-        """Build the tree from the node events of a run."""
+        """Build the tree from the events that the nodes of a run reported."""
         elections: dict[int, Elected] = {}
         last: dict[str, Elected] = {}
         rivals = []
@@ -49,10 +49,10 @@ class Lineage(Struct, frozen=True, kw_only=True):
         return cls(elections=elections, last=last, rivals=tuple(rivals), forgotten=tuple(forgotten))
 
     def reach(self, epoch: int, ancestor: int) -> int | None:
-        """Return the offset of the last entry of `ancestor` that the history of `epoch` contains. O(epochs).
+        """Return the last offset of the epoch `ancestor` that the log of `epoch` contains.
 
-        The result is ENDLESS for the epoch itself, and -1 if the history contains nothing of `ancestor`. It is
-        None if an election in between was not reported.
+        The result is ENDLESS if the two epochs are the same, and -1 if the log contains no entry of `ancestor`. It
+        is None if an election in between was not reported.
         """
         limit = ENDLESS
         while epoch > ancestor:
@@ -63,12 +63,12 @@ class Lineage(Struct, frozen=True, kw_only=True):
         return limit if epoch == ancestor else -1
 
     def contains(self, epoch: int, entry_epoch: int, offset: int) -> bool | None:
-        """Return whether the history of `epoch` contains an entry, or None if that is unknown."""
+        """Return whether the log of `epoch` contains an entry, or None if that is unknown."""
         reach = self.reach(epoch, entry_epoch)
         return None if reach is None else offset <= reach
 
     def chain(self, epoch: int) -> tuple[int, ...]:
-        """Return the epochs whose entries the history of `epoch` consists of, newest first."""
+        """Return the epochs that contributed entries to the log of `epoch`, newest first."""
         epochs = [epoch]
         while (election := self.elections.get(epochs[-1])) and 0 < election.log_epoch < epochs[-1]:
             epochs.append(election.log_epoch)
@@ -88,10 +88,9 @@ class Lineage(Struct, frozen=True, kw_only=True):
         )
 
     def dropped_by(self, final_primary_epoch: int, entry_epoch: int, offset: int) -> Elected | None:
-        """Return the election that dropped the entry from the history of `final_primary_epoch`.
+        """Return the election that dropped the entry from the log of `final_primary_epoch`.
 
-        This is the election of the first ancestor of `final_primary_epoch` that is later than the entry's epoch.
-        The result is None if the surviving history contains the entry, is older than the entry, or is unknown.
+        The result is None if that log contains the entry, belongs to an older epoch than the entry, or is unknown.
         """
         if self.contains(final_primary_epoch, entry_epoch, offset) is not False:
             return None

@@ -1,4 +1,4 @@
-"""Gives checkers access to the writes, elections, node events and faults of a run."""
+"""Gives checkers access to a run's writes, elections, faults and node events (the nodes' own reports)."""
 
 from bisect import bisect_right
 from functools import cached_property
@@ -42,15 +42,16 @@ class RunFacts:
 
     @cached_property
     def ledger(self) -> Ledger:
-        """The writes, each under the epoch that appended it.
+        """The table of all writes, with one row for each value written to a key.
 
-        That epoch may differ from the reply's, because a new primary may answer the retry of an inherited write.
+        A row's epoch is the one in which the entry was appended. The reply may give a later epoch, because a new
+        primary can answer a retry of a write that it inherited.
         """
         return self.run.derived(_ledger)
 
     @cached_property
     def changed(self) -> Mask:
-        """The rows whose element no other row writes. A server need not flush a write that changes nothing."""
+        """The writes whose key and value are unique in the run. A server need not flush a repeated write."""
         ledger = self.ledger
         order = np.lexsort((ledger.value, ledger.key))
         twice = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
@@ -99,8 +100,8 @@ class RunFacts:
     def may_forget(self, before: Elected, after: Elected) -> bool:
         """Return whether a node may have forgotten that it won `before` by the time it won `after`.
 
-        A destroyed disk permits this only if no other node took part in the election, as in a promotion by an
-        operator. Other voters know the epoch too, so with voters only a disk that faked its flushes permits it.
+        That is permitted if the node's disk was destroyed and no other node voted. Other voters would remember the
+        epoch, so otherwise it is permitted only if the winner's or a voter's disk faked its flushes.
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
@@ -131,16 +132,15 @@ class RunFacts:
         return max(ordered, key=lambda each: each.from_ns, default=None)
 
     def compared_nodes(self, promotion: Injection) -> frozenset[str]:
-        """Return the nodes whose logs an operator certainly compared, to promote the most advanced."""
+        """Return the nodes whose logs an operator certainly compared in order to choose the most advanced one."""
         if promotion.compared or promotion.aim != MOST_ADVANCED:
             return frozenset(promotion.compared or promotion.candidates)
         return frozenset(self.contract.nodes) - possibly_down_nodes(self.run.injections, promotion.from_ns)
 
     def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
-        """Return the first acknowledged write that was called after `after_ns` and survived in the log of `key`.
+        """Return the first acknowledged write that was invoked after `after_ns` and survived in the log of `key`.
 
-        All keys share one log if the status of the nodes includes offsets. Otherwise each key may have its own
-        log.
+        If the nodes report offsets in their status, all keys share one log. Otherwise each key may have its own.
         """
         logs = self.run.derived(_surviving_writes_by_log)
         calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
@@ -149,10 +149,9 @@ class RunFacts:
 
     @cached_property
     def survived(self) -> Mask:
-        """The rows whose element is present and whose log entry no election dropped.
+        """The writes that are in the final state and whose log entry no election dropped.
 
-        An element can be present although its entry was dropped, if a client retried the write on a second
-        primary.
+        The two conditions can differ if a client retried a write on a second primary.
         """
         ledger, final_primary_epoch = self.ledger, self.final_primary_epoch
         epochs, ranks = np.unique(ledger.epoch, return_inverse=True)
@@ -199,10 +198,7 @@ class RunFacts:
         return bool(self.promotions) or any(election.cause is Cause.OPERATOR for election in elections)
 
     def why_not_linearizable(self) -> str:
-        """Return why the primary's reads and writes need not be linearizable in this run, or "" if they must.
-
-        Each reason permits the loss of a write that a read has shown. A power failure alone never permits that.
-        """
+        """Return why the primary's reads and writes need not be linearizable in this run, or "" if they must."""
         if self.contract.primary_reads is not Reads.LINEARIZABLE:
             return "the contract does not guarantee linearizable reads"
         if self.operator_promoted:
@@ -214,7 +210,7 @@ class RunFacts:
         return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
 
     def primary_of(self, write: LedgerRow) -> str | None:
-        """Return the node that acknowledged a write: the one that answered, or else its epoch's primary."""
+        """Return the node that acknowledged a write. If the reply does not name it, use the epoch's primary."""
         if write.node is not None or write.epoch is None:
             return write.node
         election = self.lineage.elections.get(write.epoch)
@@ -225,7 +221,7 @@ class RunFacts:
         return self.run.derived(_rows_by_key).get(key, np.zeros(0, np.int64))
 
     def write_of(self, key: str, value: int) -> LedgerRow | None:
-        """Return the write of an element, or None if no client wrote it."""
+        """Return the write of `value` to `key`, or None if no client wrote it."""
         rows = self.rows_of(key)
         return next(map(self.ledger.write, rows[self.ledger.value[rows] == value].tolist()), None)
 

@@ -5,7 +5,7 @@ A failover counts as such a test if all of these conditions are met:
 - The former primary acknowledged writes shortly before a fault stopped it, or isolated it from its successor or
   its clients.
 - Another node took over before the former primary resumed its role. This may happen as late as the final recovery.
-- The new primary acknowledged a write, and the final reads continue its history.
+- The new primary acknowledged a write, and the final state descends from its log.
 
 Failovers are taken from the elections that the nodes report. If the system reports none, they are inferred from
 status samples and from the replies to clients.
@@ -41,7 +41,7 @@ class Takeover(Struct, frozen=True, kw_only=True):
 
 
 class _Term(Struct, frozen=True, kw_only=True):
-    """`node` was the primary at `at_ns`. `election` is set if the node reported it."""
+    """A period as primary, which included `at_ns`. `election` is set if the node reported its election."""
 
     node: str
     at_ns: int
@@ -49,7 +49,7 @@ class _Term(Struct, frozen=True, kw_only=True):
     vacant_ns: int | None = None
     """The time of the last status sample that showed the former primary in its role, if samples were used."""
     followed: bool = False
-    """Whether the node has been a replica since its last term, and so did not just continue its own history."""
+    """Whether the node has been a replica since its last term, and so has adopted another primary's log."""
 
 
 def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
@@ -70,7 +70,7 @@ def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
 
 
 def _behind_endpoints(facts: RunFacts) -> Iterator[Takeover]:
-    """Yield the proven failovers behind an endpoint, which change the server but not the name of the node."""
+    """Yield the failovers of a system that is visible only as one endpoint, such as a managed database."""
     returns_ns = facts.ledger.return_ns[facts.ledger.acknowledged()]
     for injection in facts.run.injections:
         if (
@@ -113,7 +113,6 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeove
 
 
 def _terms_by_elections(facts: RunFacts) -> Iterator[_Term]:
-    """Yield the terms of the primaries whose entries make up the surviving history, by their elections."""
     if facts.final_primary_epoch is None:
         return
     for epoch in reversed(facts.lineage.chain(facts.final_primary_epoch)):
@@ -143,7 +142,7 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
         elif sample.node != leader.node:
             if not (followed or sample.epoch > leader.epoch > 0 or leader.node not in claiming):
                 continue
-            # After the clients have stopped, the harness brings the former primary back for the election.
+            # After the clients have stopped, the harness restarts the former primary, so it may have voted.
             vacant_ns = leader.at_ns if sample.at_ns <= run.stopped_ns else sample.at_ns
             yield _Term(node=sample.node, at_ns=sample.at_ns, vacant_ns=vacant_ns, followed=followed)
         leader = sample
@@ -159,7 +158,6 @@ def _terms_by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
 
 
 def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
-    """Yield a term whenever another node starts to acknowledge writes, and then the final primary's term."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.node >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
@@ -169,7 +167,7 @@ def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
 
 
 def _final_term(run: RecordedRun, final_primary: str) -> _Term:
-    """Return the final primary's term, which is known to have begun only by the last heal."""
+    """Return the final primary's term. Its start is unknown, so use the end of the faults and the workload."""
     healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
     return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
@@ -213,7 +211,6 @@ def _replaced_in_recovery(run: RecordedRun, term: _Term, faults: Iterable[Inject
 
 
 def _may_stop(injection: Injection) -> bool:
-    """Return whether a fault may keep a primary from acknowledging writes."""
     harmless = {Effect.SLOWED, Effect.CLOCK_CHANGED, Effect.FLUSHES_LIED}
     return not injection.idle and (injection.effects is None or not harmless.issuperset(injection.effects))
 
@@ -243,12 +240,11 @@ def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_
 
 
 def _elected_without(election: Elected | None, node: str) -> bool:
-    """Return whether a vote took place without the node."""
     return election is not None and election.cause is Cause.ELECTION and node not in election.heard
 
 
 def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
-    """Return whether a write was acknowledged in a term. The write after the last heal counts.
+    """Return whether a write was acknowledged in a term, including the write that tests recovery at the end.
 
     Many systems accept writes on any node, so only acknowledgements by the former primary are ignored.
     """

@@ -1,8 +1,7 @@
 """Determines which disks and memory contents the faults of a run destroyed, and which nodes they stopped.
 
-An injection takes effect at some moment between `from_ns` and `injected_ns`. It may have destroyed any copy that
-was reported before `injected_ns`, and the copy may be missing from `from_ns` on. Both times are kept so that the
-uncertainty never causes a false positive.
+An injection takes effect at an unknown moment between its `from_ns` and its `injected_ns`. To avoid false
+positives, checkers assume that it may have destroyed data at any moment in that interval.
 """
 
 from collections.abc import Iterable, Sequence
@@ -36,8 +35,8 @@ class Destruction(Struct, frozen=True, kw_only=True):
 def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tuple[Destruction, ...]:
     """Return the destroyed disks, damaged disks and power failures, by time. With `kills`, include kills as well.
 
-    An injection that failed halfway may have destroyed its target at any time until it was healed. Such a run is
-    inconclusive anyway. Damage lasts until the heal, which gives a blank disk to a node that refuses to start.
+    If an injection failed halfway, it may have destroyed its target at any time until it was healed. Disk damage
+    always lasts until the heal, when the harness gives a blank disk to a node that refuses to start.
     """
     found = [
         destruction
@@ -95,10 +94,10 @@ def lying_disks(injections: Iterable[Injection]) -> tuple[LyingDisk, ...]:
 
 
 def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
-    """Return the intervals in which a primary may legitimately be the only member, if `quorum_shrinks` is set.
+    """Return the intervals in which a primary may legitimately be the only member of its cluster.
 
-    An interval begins when a member may leave the cluster, or when an operator bootstraps the cluster again. It
-    ends when a primary's status is no longer degraded. A kill or a partition does not begin an interval.
+    This applies only to systems whose quorum shrinks when members leave. An interval begins when a member may have
+    left, or when an operator forces a promotion. It ends when a primary no longer reports that it is degraded.
     """
     if not run.contract.copies.quorum_shrinks:
         return []
@@ -117,7 +116,7 @@ def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
 
 
 def proven_interval(injection: Injection) -> tuple[int, int] | None:
-    """Return the interval in which a fault was certainly active, or None if no evidence shows that it acted."""
+    """Return the interval in which a fault was certainly active, or None without evidence that it took effect."""
     if not injection.injection_proven or injection.effective_ns is None:
         return None
     return injection.effective_ns, _first(injection.healing_ns)
@@ -153,7 +152,7 @@ def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[s
 def active_injections(
     injections: Iterable[Injection], *, since_ns: int, until_ns: int = FOREVER
 ) -> list[Injection]:
-    """Return the injections that were active during the interval. Any of them may have caused a failover."""
+    """Return the injections that were active at any time during the interval."""
     return [each for each in injections if each.from_ns <= until_ns and _first(each.until_ns) >= since_ns]
 
 
@@ -162,9 +161,8 @@ def suspect_injections(
 ) -> tuple[Injection, ...]:
     """Return the injections that may have caused the loss of a write that `node` acknowledged.
 
-    The write was called at `since_ns`, and the next primary was elected at `until_ns`. The result is the
-    injections that targeted the node in between, latest first. If none did, it is the latest injection on any
-    node.
+    The write was invoked at `since_ns`, and the next primary was elected at `until_ns`. Return the injections that
+    targeted the node in between, latest first. If there are none, return the latest injection on any node.
     """
     acted = [
         each

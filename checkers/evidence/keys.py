@@ -1,8 +1,7 @@
 """Splits the operations of a run by key, as input for the linearizability and isolation checkers.
 
 The primary answers every `get` and performs every write. Reads of a named node may be stale, so they are left out.
-This module also links the findings of those checkers to the writes involved, so that findings can be grouped by
-cause.
+This module also links the findings of those checkers to the writes involved, so that they can be grouped by cause.
 """
 
 from collections import Counter
@@ -21,7 +20,7 @@ from harness.history.history import FAIL, OK
 _MODEL_NAMES: Mapping[str, str] = {
     "get": "read", "put": "write", "cas": "cas", "append": "append", "add": "add", "increment": "increment",
 }  # fmt: skip
-"""Maps the name of each single-key operation to the name that models use."""
+"""Maps each single-key operation to the name that the linearizability checker's models use for it."""
 
 STRICTEST = "strict-serializable"
 """The only isolation level at which transactions must respect real time."""
@@ -84,7 +83,7 @@ def _accesses(run: RecordedRun) -> Iterator[tuple[str, KeyAccess]]:
 
 
 def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:
-    """Yield each action of an operation with its key, in order. A transaction without answers has no reads."""
+    """Yield each action of an operation with its key. Omit a transaction's reads if its reply is malformed."""
     known = operation.outcome is Outcome.OK
     if operation.f == "txn":
         answers = answers_of(operation) if known else None
@@ -127,7 +126,7 @@ def increments(operation: Operation) -> list[tuple[str, int]]:
 
 
 def why_not_ordered(run: RecordedRun) -> str:
-    """Return why the run's operations need not be linearizable or cannot be checked, or "" if they can be."""
+    """Return why linearizability is not required or cannot be checked in this run. Otherwise return ""."""
     if run.left_down:
         return NO_RECOVERY
     if reason := RunFacts(run).why_not_linearizable():
@@ -144,7 +143,7 @@ def unknown_operations(run: RecordedRun) -> str:
 
 
 _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
-"""The checkers that report an incorrect write or read. No valid order can contain such an operation."""
+"""The checkers whose findings can be the cause of a linearizability or isolation violation."""
 
 
 def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:

@@ -42,7 +42,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True):
 
     @property
     def end_ns(self) -> int:
-        """The time of the return, or of the call if the operation never returned."""
+        """When the operation returned, or when it was invoked if it never returned."""
         return self.call_ns if self.return_ns is None else self.return_ns
 
     @property
@@ -69,10 +69,11 @@ class Ledger(Struct, frozen=True, kw_only=True):
     outcome: NDArray[np.int8]
     epoch: Ints
     replied_epoch: Ints
-    """The epoch given in the reply. Unlike `epoch`, it is not corrected by `RunFacts.ledger`."""
+    """The epoch given in the reply. `RunFacts.ledger` changes `epoch` to the one that appended the entry."""
     offset: Ints
     node: Ints
     degraded: Mask
+    """Whether the reply said that the write had fewer copies than usual."""
     present: Mask
     """Whether the final state contains the element."""
     covered: Mask
@@ -191,7 +192,6 @@ def appended_keys(operation: Operation) -> tuple[str, ...]:
 def _compare(
     codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
 ) -> tuple[Mask, tuple[Element, ...]]:
-    """Return a mask of the written elements in the final state, and the final elements that nobody wrote."""
     shown_key, shown_value = array("q"), array("q")
     label = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
     for code, name in label.items():

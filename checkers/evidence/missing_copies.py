@@ -19,11 +19,10 @@ DISK_ERROR = "after-a-disk-error"
 
 
 def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
-    """Group the ledger's rows with too few copies, and yield each group with its diagnosis.
+    """Group the writes that had too few copies, and yield each group as a mask of ledger rows with its diagnosis.
 
-    If all rows were acknowledged in one special situation, such as after a disk error, that situation is the
-    cause. Otherwise, rows that lack the primary's own copy and rows that lack a replica's copy form separate
-    groups.
+    If all were acknowledged in one special situation, such as after a disk error or after the primary stepped
+    down, they form one group. Otherwise they are grouped by whether the primary's or a replica's copy was missing.
     """
     if not copies.short.any():
         return
@@ -87,13 +86,12 @@ def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
 
 
 def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
-    """Return the rows with too few copies whose pattern of holders is marked."""
     marked: Mask = np.array(patterns)[copies.pattern]
     return copies.short & marked
 
 
 def _example(facts: RunFacts, mask: Mask) -> int:
-    """Return the row to use as the example. A degraded row is chosen only if all rows are degraded."""
+    """Return the row to use as an example. Prefer a write that was supposed to have the full number of copies."""
     full = mask & ~facts.ledger.degraded
     return int((full if full.any() else mask).argmax())
 
@@ -129,7 +127,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     ]
     acted = (each for each in facts.run.injections if each.injection_proven)
     faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
-    # If a fault began the situation, the step for the situation replaces the step for the fault.
+    # Leave out a fault that started the situation, so that the timeline does not mention it twice.
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")
@@ -152,7 +150,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     )
     if facts.run.reports or stalled:
         return diagnosis
-    # Defer to the finding about the loss, which also covers writes from before the partition was confirmed.
+    # If these writes were also lost, report them as part of that finding, which covers more writes.
     had = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,

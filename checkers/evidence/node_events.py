@@ -1,7 +1,7 @@
-"""Indexes the node events of a run, so that a million log offsets can be looked up at once.
+"""Indexes the node events of a run, which are the nodes' own reports of what they stored, truncated and so on.
 
-A node emits an event before it acts on a step, and its events arrive in order. A copy that was reported late was
-therefore made late. If a later event of the same process has arrived, an unreported copy did not exist.
+A node emits an event before it tells anyone else what it did, and its events arrive in order. If a later event of
+the same process has arrived, a copy that the node has not reported therefore did not exist.
 """
 
 from array import array
@@ -51,7 +51,7 @@ class NodeEventIndex:
         return tuple(sorted(self._times))
 
     def epochs(self, node: str, medium: Medium) -> tuple[int, ...]:
-        """Return the epochs of which the node reported entries on `medium`, ascending."""
+        """Return the epochs of the entries that the node reported on `medium`, in ascending order."""
         return tuple(sorted(epoch for name, kind, epoch in self._stored if (name, kind) == (node, medium)))
 
     def position(self, time_ns: int) -> int:
@@ -65,7 +65,7 @@ class NodeEventIndex:
     def degraded_states(
         self, node: str | None, epoch: int | None, *, from_ns: int, until_ns: int
     ) -> tuple[tuple[str, ...], ...]:
-        """Return each in-sync set that a degraded primary had between `from_ns` and `until_ns`."""
+        """Return the sets of in-sync replicas that a primary had while it ran with fewer copies in an interval."""
         if node is None or epoch is None:
             return ()
         log = self._degraded.get((node, epoch), [])
@@ -89,8 +89,7 @@ class NodeEventIndex:
     ) -> Ints:
         """Return when the node first reported each entry of `epoch` on `medium`, or NEVER if it never did.
 
-        `offsets` must be sorted. Only events with after < position <= until are considered. Each event of the
-        epoch costs O(log n) plus the length of its range of offsets.
+        `offsets` must be sorted. Only events with after < position <= until are considered.
         """
         first_ns = np.full(len(offsets), NEVER, dtype=np.int64)
         log = node, medium, epoch

@@ -1,6 +1,6 @@
-"""Computes the log position of a node at a given time from its node events.
+"""Computes the log position of a node at a given time from the events that the node reported.
 
-This module must not import numpy, because it is imported whenever a scenario is read.
+Reading a scenario imports this module, so it must not import numpy, which is slow to load.
 """
 
 from typing import NamedTuple

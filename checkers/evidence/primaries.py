@@ -18,11 +18,11 @@ from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SAMPLE_NS = 250_000_000
-"""The interval between two status samples of a node. A node's answer can be this much later than its timestamp."""
+"""The interval between two status samples of a node. A sample may show a state this long after its timestamp."""
 
 
 class Term(Struct, frozen=True, kw_only=True):
-    """`node` was the primary of `epoch` at `first_ns` and at `last_ns`. `epoch` is 0 if the system has none."""
+    """`node` was primary of `epoch` from `first_ns` to at least `last_ns`. Systems without epochs have epoch 0."""
 
     node: str
     epoch: int
@@ -52,7 +52,7 @@ class Terms:
     """The terms of the primaries and the promotions of a run, by time. Get an instance with `run.derived(Terms)`.
 
     `changes_ns` contains the start and end times of the promotions. `degraded_ns` is the time of the first status
-    sample that shows a degraded node.
+    sample that shows a degraded node, that is, one that runs with fewer copies than usual.
     """
 
     def __init__(self, run: RecordedRun) -> None:
@@ -94,7 +94,7 @@ class Terms:
         return place < len(times) and times[place] <= until_ns
 
     def heard_of(self, node: str, promotion: Promotion, by_ns: int) -> bool:
-        """Return whether a node's epoch, or else its role, shows that it knew of a promotion by `by_ns`."""
+        """Return whether a node's status samples show that it knew of a promotion by `by_ns`."""
         own = self._answers[node]
         before = bisect_right(own, by_ns, key=attrgetter("at_ns"))
         if node == promotion.node or promotion.epoch is None or not before:
@@ -154,7 +154,6 @@ def _terms_by_samples(run: RecordedRun) -> Iterator[Term]:
 
 
 def _promotions(facts: RunFacts) -> Iterator[Promotion]:
-    """Yield the promotions. A promotion ends when evidence confirms it, even if its injection lasts longer."""
     for injection in facts.promotions:
         until_ns = injection.injected_ns if injection.injection_proven else None
         for node in injection.targets:

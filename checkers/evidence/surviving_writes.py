@@ -1,8 +1,8 @@
 """Indexes the writes that survive to the end of a run, so that checkers can compare each read with them.
 
-Lost writes are left out, because the checkers `durability` and `dirty-read` handle them. If the contract lets a
-failover drop writes, a write can also disappear temporarily, until a node that has it becomes primary again. A
-read may miss such a write in an epoch whose election dropped it.
+Lost writes are left out, because the checkers `durability` and `dirty-read` handle them. In a system whose
+failovers may drop writes, a write can also disappear temporarily, until a node that has it becomes primary again.
+Reads are allowed to miss the write in the meantime.
 """
 
 from bisect import bisect_left
@@ -42,7 +42,7 @@ CACHED_KEYS = 256
 
 
 class SurvivingWrite(Struct, frozen=True, gc=False):
-    """One element of the final state. `return_ns` is FOREVER if its write was not acknowledged."""
+    """A write that is in the final state. `return_ns` is FOREVER if it was not acknowledged."""
 
     key: str
     value: int
@@ -59,7 +59,7 @@ class SurvivingWrite(Struct, frozen=True, gc=False):
 
 
 class KeyWrites(Struct, frozen=True):
-    """The surviving writes to one key by value, and the `acknowledged` ones in the order of their returns."""
+    """The surviving writes to one key. `acknowledged` lists the acknowledged ones by time of return."""
 
     by_value: dict[int, SurvivingWrite]
     acknowledged: list[SurvivingWrite]
@@ -84,7 +84,7 @@ class SurvivingWrites:
         return [write for write in due if write.value not in seen and not self._dropped(write, read.epoch)]
 
     def _dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
-        """Return whether the election of `epoch` (of any epoch, if None) dropped a write and was permitted to."""
+        """Return whether the election of `epoch` legitimately dropped a write. None stands for any epoch."""
         permitted = Permit.FAILOVER_SUFFIX in self._facts.contract.permits
         if not permitted or write.epoch is None or write.offset is None:
             return False
@@ -146,10 +146,7 @@ def miss_diagnosis(
     role: str,
     kind: str = "",
 ) -> Diagnosis:
-    """Diagnose reads that missed writes. `what` completes the title, and `role` is as in `describe_miss`.
-
-    The misses are grouped under another finding if a node never applied the writes or acknowledged them too early.
-    """
+    """Diagnose reads that missed writes. The title is "N reads `what`". For `role`, see `describe_miss`."""
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
     ids = list(dict.fromkeys(each.id for each, _ in misses))

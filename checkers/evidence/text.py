@@ -92,7 +92,7 @@ _EFFECTS = {
     (Effect.KILLED,): ("{} is killed", "{} are killed"),
     (Effect.PARTLY_KILLED,): ("some processes of {} are killed",) * 2,
     (Effect.PAUSED,): ("{} is paused", "{} are paused"),
-    (Effect.PINNED,): ("some clients stay with {}",) * 2,
+    (Effect.PINNED,): ("some clients are pinned to {}",) * 2,
     (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
     (Effect.SWITCHED_OVER,): ("a switchover to {} begins",) * 2,
 }
@@ -106,10 +106,10 @@ _SELF_EXPLANATORY = (
     Effect.PROMOTED,
     Effect.SWITCHED_OVER,
 )
-"""The effects whose description already identifies the fault, so that a step need not add the fault's name."""
+"""The effects whose description already identifies the fault, so that its name need not be added."""
 
 LINKS = 3
-"""A step lists at most this many groups of blocked links."""
+"""A description of a partition lists at most this many groups of blocked links."""
 
 
 def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
@@ -120,26 +120,24 @@ def with_explanation(diagnosis: Diagnosis, *explanation: Injection | Explanation
 
 
 def fault_step(injection: Injection) -> ExplanationStep:
-    """Return the step for the start of a fault. It describes an effect only if there is evidence of the effect."""
+    """Return the explanation step for the start of a fault. It mentions only effects that evidence confirms."""
     said = dict.fromkeys(evidence.remark for evidence in injection.injected)
     remarks = ", ".join(filter(None, (*said, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
     if not injection.injection_proven:
-        seen = "has no effect" if injection.idle else "is tried, but no evidence shows that it acted"
+        seen = "has no effect" if injection.idle else "is attempted, but no evidence shows an effect"
         return ExplanationStep(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
     if what := _describe_blocked_links(injection) or _describe_effects(injection):
         text = what + f": {injection.fault}" * (not injection.has_effect(*_SELF_EXPLANATORY)) + detail
     else:
         text = f"{fault_name(injection)} begins{detail}"
     if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
-        text += (
-            f", by {at(injection.injected_ns)}"  # A kill can be delayed until the node reaches a given step.
-        )
+        # A scenario can delay a kill until the node reaches a given state, so show when it happened.
+        text += f", by {at(injection.injected_ns)}"
     return ExplanationStep(injection.from_ns, text)
 
 
 def _describe_effects(injection: Injection) -> str:
-    """Describe what a fault did to its targets, or return "" if its effects have no description."""
     for effects, texts in _EFFECTS.items():
         if injection.targets and all(map(injection.has_effect, effects)):
             return texts[len(injection.targets) > 1].format(listed(injection.targets))
@@ -149,8 +147,7 @@ def _describe_effects(injection: Injection) -> str:
 def _describe_blocked_links(injection: Injection) -> str:
     """Describe the links that the evidence shows to be blocked, or return "" if there are none.
 
-    The links cannot be derived from the targets. For example, the target of a bridge partition keeps all its
-    links.
+    The links cannot be derived from the targets. For example, the target of a bridge partition keeps its links.
     """
     left = {link for evidence in injection.injected for link in evidence.cut}
     parts = []
@@ -199,7 +196,7 @@ def becomes_primary(election: Elected) -> str:
 
 
 def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:
-    """Return the explanation steps for the call of a write and for its outcome."""
+    """Return the explanation steps for the invocation of a write and for its outcome."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
     outcome = {

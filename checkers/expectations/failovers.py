@@ -29,12 +29,12 @@ _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 
 
 def fenced(run: RecordedRun) -> Answer:
-    """Check that no returning primary acknowledged a write that the surviving history lacks.
+    """Check that a primary that returned from a pause or a partition acknowledged no write that was then lost.
 
-    A primary that was paused or isolated may find confirmations from replicas in its sockets when it resumes. It
-    may acknowledge only writes that its successor has. If the mode requires only one copy, nothing but the lease
-    stops the former primary, so only writes called after the election are violations. The statistic `residual_s`
-    is the time from the election to the last acknowledgement of a lost write.
+    When it resumes, such a primary may find old confirmations from replicas in its sockets. It may acknowledge
+    only writes that its successor has. A primary that waits for no replica cannot know which those are, so in that
+    mode only writes invoked after the election are violations. The statistic `residual_s` is the time from the
+    election to the last acknowledgement of a lost write.
     """
     facts = RunFacts(run)
     returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
@@ -99,7 +99,7 @@ def _takeovers(run: RecordedRun) -> list[Elected]:
 
 
 def failover(run: RecordedRun, *, expected: bool) -> Answer:
-    """If `expected`, check that a failover tested the system. Otherwise check that no other node took over."""
+    """If `expected`, check that a node took over from a failed primary. Otherwise check that none took over."""
     run = _before_final_cut(run) if run.final_cut_ns else run
     if expected:
         return _failover_shown(run)
@@ -115,7 +115,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
-    """Return the part of the run before the final power failure, after which any node may become primary."""
+    """Return the run without its closing power cut of all nodes, after which any node may become primary."""
     cut_ns, history = run.final_cut_ns, run.history
     return replace(
         run,

@@ -1,6 +1,6 @@
-"""Checks a scenario's expectations about node events: refused elections, truncations and interrupted work.
+"""Checks a scenario's expectations about what nodes report: refused elections, truncations and interrupted work.
 
-This module does not import numpy, so `checkers.expectations.table` can import it at the top level.
+Reading a scenario imports this module, so it must not import numpy, which is slow to load.
 """
 
 from collections.abc import Iterator

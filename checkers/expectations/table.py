@@ -4,7 +4,7 @@ An expectation states what must happen in a run of a scenario. If the expected e
 if a scenario should provoke a loss and no write is lost, the run is inconclusive. If something happens that the
 expectation rules out, the run fails.
 
-This module must not import numpy, because it is imported whenever a scenario is read.
+Reading a scenario imports this module, so it must not import numpy, which is slow to load.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,8 +26,6 @@ _NOT_MET = (1, "expectation of the scenario is not met", "expectations of the sc
 
 
 def _one_of(*choices: str) -> Callable[[str, Any], str]:
-    """Return a parser that accepts only the given words."""
-
     def read(name: str, value: Any) -> str:
         if value not in choices:
             raise SettingError(name, f"{name} does not accept {value!r}", choices)
@@ -83,7 +81,7 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
 
 
 def _group_under(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
-    """Group the violated expectation `name` under the matching finding of `checker`, and copy its explanation."""
+    """Report the violated expectation `name` as a consequence of a finding of `checker`, with its explanation."""
     for finding in (each for result in results if result.checker == checker for each in result.findings):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):
@@ -96,7 +94,7 @@ def _group_under(answer: Answer, results: Results, checker: str, name: str, titl
 def _check_count(
     choice: str, run: RecordedRun, results: Results, *, what: str, checker: str, statistic: str
 ) -> Answer:
-    """Evaluate an expectation of `shown` or `none` from a statistic of another checker."""
+    """Check another checker's statistic. It must be positive if `choice` is "shown", and zero if it is "none"."""
     count = _statistics(results, checker).get(statistic)
     if count is None:
         return not_shown(f"{statistic} were not counted")

@@ -1,7 +1,6 @@
 """Checks a scenario's expectations about writes during a fault: whether they block, and how long they take.
 
-A fault is certainly active from `injected_ns` to `healing_ns`. A write belongs to this window only if both its
-call and its return are inside.
+A write counts only if it was invoked and returned while the fault was certainly active.
 """
 
 from collections.abc import Sequence
@@ -20,7 +19,7 @@ SAMPLES = 5
 
 
 GRACE_S = 0.25
-"""By default, `blocked` and `flowing` ignore writes for this long after the fault takes effect."""
+"""By default, the expectations `blocked` and `flowing` ignore writes for this long after a fault takes effect."""
 
 
 _Injection = Annotated[str, Meta(min_length=1)]
@@ -28,14 +27,14 @@ _Size = Annotated[float, Meta(ge=0)]
 
 
 class During(Options, frozen=True):
-    """The value of `blocked` and `flowing`. `during` is the name of an injection or, failing that, of a fault."""
+    """The options of `blocked` and `flowing`. `during` names one injection, or all injections of a fault."""
 
     during: _Injection
     after_s: _Size = GRACE_S
 
 
 class Ratio(Options, frozen=True):
-    """The value of `latency`: an injection and one bound."""
+    """The options of `latency`. Exactly one bound is set for the ratio of latency during and before the fault."""
 
     during: _Injection
     ratio_at_least: _Size | None = None
@@ -43,10 +42,10 @@ class Ratio(Options, frozen=True):
 
 
 def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) -> Answer:
-    """Check that some writes (with `flow`) or no writes were acknowledged during the fault."""
+    """Check that writes were acknowledged during the fault if `flow` is true, and that none were otherwise."""
     during, windows = value.during, _windows(run, value.during, grace_s=value.after_s)
     if not windows:
-        return not_shown(f"no injection {during} acted for longer than {value.after_s:g} s")
+        return not_shown(f"no injection {during} was active for longer than {value.after_s:g} s")
     writes = _writes(run, windows)
     if not writes:
         return not_shown(f"no write was tried during {during}")
@@ -65,7 +64,7 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     during, at_least, at_most = value.during, value.ratio_at_least, value.ratio_at_most
     windows = _windows(run, during, grace_s=0.0)
     if not windows:
-        return not_shown(f"no injection {during} acted")
+        return not_shown(f"no injection {during} took effect")
     first_fault_ns = min(injection.from_ns for injection in run.injections)
     before = _latencies_ns(_writes(run, [(0, first_fault_ns)]))
     within = _latencies_ns(_writes(run, windows))

@@ -55,7 +55,7 @@ def test_a_partition_step_names_the_links_that_it_cut(shape, direction, links):
 
 def test_a_fault_without_evidence_does_not_begin():
     assert step("kill", injected=(idle("nothing ran"),)) == "the fault 'kill' has no effect"
-    assert step("kill", "n2", injected=()).endswith("is tried, but no evidence shows that it acted")
+    assert step("kill", "n2", injected=()).endswith("is attempted, but no evidence shows an effect")
 
 
 @pytest.mark.parametrize("reports", [False, True])

@@ -1,4 +1,1 @@
-"""The command-line interface, which is the only package that prints.
-
-The commands are in `commands/`. The other modules contain code that several commands share.
-"""
+"""The command-line interface, which is the only package that prints. The commands are in `commands/`."""

@@ -1,7 +1,4 @@
-"""Defines the options of the commands that can run a batch: `run`, `verify`, `fuzz` and `nightly`.
-
-A batch is a set of runs with one combined verdict. The options that select remote hosts are also defined here.
-"""
+"""Defines the options that select remote hosts or control a batch (a set of runs with one combined verdict)."""
 
 import functools
 import os

@@ -1,6 +1,6 @@
 """Runs a batch for a command: checks the host, opens the results directory, runs the suite and reports.
 
-A batch is a set of runs with one combined verdict. The command supplies a `Suite`, which chooses the runs.
+A batch is a set of runs with one combined verdict. A `Suite` is an object that decides which runs it contains.
 """
 
 import asyncio
@@ -48,12 +48,12 @@ _OPTIONAL_COLUMNS = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
 
 
 class SuiteDefaults(NamedTuple):
-    """A command's description of its suite, and its defaults for the batch options."""
+    """The name, seed and size of a suite, and the defaults of the command that runs it."""
 
     name: str
     seed: int
     identity: object
-    """The parameters that must be unchanged when the batch is resumed."""
+    """The parameters that define the batch. It can be resumed only if they are unchanged."""
     runs: int | None = None
     """The number of runs, if it is known in advance."""
     jobs: int | None = None
@@ -116,8 +116,8 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
 def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
     """Start a server to read its effective settings, and return an override that adds them to the scenario.
 
-    Returns no override if the scenario has no configuration or already has the settings. Raises UsageError if the
-    server rejects the configuration, and another AckedError if the server cannot start.
+    Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
+    Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
     if scenario.config is None or scenario.config.answers:
         return ()
@@ -130,9 +130,9 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
 
 def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
-    """Add the server's effective settings to `--config`. Return the new options and a scenario that uses them.
+    """Read the effective settings of a server that is started with the `--config` files.
 
-    Without `--config`, the options are unchanged and the scenario is None.
+    Returns the options and a scenario, both with those settings added. Without `--config`, returns (chosen, None).
     """
     if not chosen.configured:
         return chosen, None
@@ -149,7 +149,6 @@ def check_backend(backend: str, chosen: BatchOptions) -> None:
 
 
 def _count_jobs(backends: Collection[str], chosen: BatchOptions, usual: int) -> int:
-    """Return the number of concurrent runs. Raises UsageError if `--jobs` is more than the backends allow."""
     if not backends or not all(map(assembly.is_exclusive, backends)):
         return chosen.jobs or usual
     if chosen.jobs and chosen.jobs > 1:
@@ -228,7 +227,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
 
 
 def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
-    """Return the exit code. `--fail-on` is ignored for a damaged batch, because damage may hide a violation."""
+    """Return the exit code. `--fail-on` is ignored for damaged results, because they may omit a violation."""
     if result.damaged:
         return exit_code(result.verdict, interrupted=result.interrupted)
     return chosen.fail_on.exit_code(
@@ -252,7 +251,7 @@ def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another directory"
     record = batch_directory.resume_record(directory, batch_directory.read(directory).record, record, advice)
     files.resume(directory)
-    # If this process is killed, the old reports must not remain, because they would omit the new runs.
+    # Delete the old reports. If this process were killed, they would remain and would omit the new runs.
     with files.explain_write_errors(directory):
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (directory / name).unlink(missing_ok=True)

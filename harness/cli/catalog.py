@@ -1,7 +1,4 @@
-"""Builds the entries that `acked list` prints, and the JSON Schemas of the commands' `--json` output.
-
-Each entry is generated from the plugin or scenario that it describes, so the list cannot become outdated.
-"""
+"""Builds the entries that `acked list` prints, and the JSON Schemas of the commands' `--json` output."""
 
 import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -38,7 +35,7 @@ from harness.verify.verification import VerifyResult
 T = TypeVar("T")
 
 SYSTEM = "only with"
-"""The label of the fact that lists what a fault requires of the system. The overview also shows this fact."""
+"""The key in `CatalogEntry.facts` under which a fault lists what it requires of the system under test."""
 
 COMMON_STEP_FIELDS = (
     OptionField(
@@ -71,7 +68,7 @@ COMMON_STEP_FIELDS = (
 
 
 class CatalogEntry(Struct, frozen=True, kw_only=True):
-    """One entry of `acked list`, such as a fault. The first sentence of `description` is its summary."""
+    """One entry of `acked list`, such as a fault. `facts` maps labels to short texts, such as an example."""
 
     name: str
     description: Sequence[str]
@@ -85,7 +82,6 @@ _Draft = tuple[CatalogEntry, Subject | None]
 
 
 def _complete(drafts: Sequence[_Draft]) -> list[CatalogEntry]:
-    """Add to each entry the backends that support it, and remove its empty facts."""
     subjects = {entry.name: subject for entry, subject in drafts if subject is not None}
     backends = availability.by_backend(subjects) if subjects else {}
     return [
@@ -99,7 +95,6 @@ def _complete(drafts: Sequence[_Draft]) -> list[CatalogEntry]:
 
 
 def _choose(what: str, name: str | None, names: Collection[str]) -> Collection[str]:
-    """Return all `names`, or only `name` if given. For an unknown name, raises UsageError with a suggestion."""
     if name is None:
         return names
     if name not in names:
@@ -125,7 +120,6 @@ def _list_plugins(
 
 
 def _describe_plugin(group: str, name: str) -> _Draft:
-    """Describe a plugin by the paragraphs of its docstring."""
     text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "Its author gave no description.")
     paragraphs = [" ".join(paragraph.split()) for paragraph in text.split("\n\n")]
     return CatalogEntry(name=name, description=paragraphs), None
@@ -142,7 +136,6 @@ def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionFie
 
 
 def _describe_fault(group: str, name: str) -> _Draft:
-    """Describe a fault, including the backend capabilities that it needs with its default options."""
     entry, _ = _describe_plugin(group, name)
     fault, fields = _survey(lambda survey: plugins.make(Fault, name, survey))
     source = fault or plugins.load(Fault, name)
@@ -250,7 +243,7 @@ def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
 
 
 def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
-    """Yield the fields of a scenario, by the names that `--set` takes."""
+    """Yield the fields of a scenario, named as in `--set`."""
     for key, value in scenario_file.plain(scenario).items():
         if isinstance(value, dict | list):
             parts = value.items() if isinstance(value, dict) else enumerate(value)
@@ -285,10 +278,7 @@ KINDS: Mapping[str, Callable[[str | None], list[CatalogEntry]]] = {
     "bugs": _list_bugs,
     "schemas": _list_schemas,
 }
-"""Maps each KIND of `acked list` to a function that returns its entries, optionally filtered by a name.
-
-The functions raise UsageError for an unknown name.
-"""
+"""For each KIND of `acked list`, a function that returns all entries, or only those that match a given name."""
 
 RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "run": ("The output of acked run --json", (RunSummary, BatchResult)),
@@ -297,7 +287,7 @@ RECORDS: Mapping[str, tuple[str, tuple[type, ...]]] = {
     "nightly": ("The output of acked nightly --json", (NightlyResult, TestCaseList)),
     "fuzz": ("The output of acked fuzz --json", (FuzzResult,)),
 }
-"""The title of each schema, and the records that its command may print."""
+"""For each command, the title of its JSON Schema and the types of the objects that it can print."""
 
 
 def generate(name: str) -> Mapping[str, Any]:

@@ -28,14 +28,14 @@ _GROUPS = {
 """The commands, as `acked --help` shows them. Each is a module of `harness.cli.commands`."""
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
-"""Errors that mean an unusable path. Any command can get them, because even `Path.exists` raises them."""
+"""Errors that indicate an unusable path. They are handled here, because even `Path.exists` can raise them."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
 """Exit codes for `git bisect run`: 125 skips a commit, and 128 or more (including an interrupt) aborts."""
 
 
 class _LazyGroup(click.Group):
-    """Imports a command only when the user calls it, so that `acked --help` is fast."""
+    """Imports a command only when it is invoked, so that `acked --help` is fast."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.commands:
@@ -60,7 +60,7 @@ def _read_summary(command: str) -> str:
 @click.group(
     "acked",
     cls=_LazyGroup,
-    commands=[click.Command(name) for names in _GROUPS.values() for name in names],  # for hints after a typo
+    commands=[click.Command(name) for names in _GROUPS.values() for name in names],  # used to suggest names
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100, "show_default": True},
 )
 @click.version_option(package_name="acked", message="%(prog)s %(version)s")
@@ -73,7 +73,7 @@ def cli() -> None:
 
 def main(args: Sequence[str], command: click.Command = cli) -> int:
     """Run a command with these arguments and return the exit code."""
-    # By default numpy starts a thread for each core. A process with threads cannot unshare or fork safely.
+    # By default, numpy starts a thread per core. A process with threads cannot safely call unshare(2) or fork(2).
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     host.adapt()
     try:
@@ -111,7 +111,7 @@ def main(args: Sequence[str], command: click.Command = cli) -> int:
 
 
 def exit_status(args: Sequence[str], code: int) -> int:
-    """Return the process's exit status: `code`, or with `--exit-codes bisect` what `git bisect run` expects."""
+    """Return `code`, translated for `git bisect run` if `args` contains `--exit-codes bisect`."""
     if "--exit-codes=bisect" in args or ("--exit-codes", "bisect") in itertools.pairwise(args):
         return _BISECT.get(code, code)
     return code
@@ -124,7 +124,7 @@ def interrupted(args: Sequence[str]) -> int:
 
 
 def _name_replacement(error: click.ClickException) -> str | None:
-    """Return a message that names the replacement, if the error is about an option or a value of release 0.3."""
+    """If the user typed an option or a value that has been renamed, return a message that gives the new name."""
     if isinstance(error, click.NoSuchOption) and error.ctx:
         new = renamed.OPTIONS.get(error.option_name)
         if any(new in each.opts for each in error.ctx.command.params):

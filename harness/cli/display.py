@@ -39,7 +39,7 @@ LOG_EVERY_S = 5.0
 _POLL_EVERY_S = 0.5
 
 _WIDTH = 200
-"""The line width when the output is not a terminal. It is wide enough that tables do not wrap."""
+"""The line width when the output is not a terminal."""
 
 
 class Colored(NamedTuple):
@@ -66,7 +66,7 @@ def say(line: str, *, err: bool = False) -> None:
 
 
 def print_json(result: object) -> None:
-    """Print the object that `--json` asks for."""
+    """Print a result as one line of JSON."""
     click.echo(escape_json(msgspec.json.encode(result).decode()).encode())
 
 
@@ -111,7 +111,7 @@ class Display:
                 redirect_stderr=False,
             )
             self._exit.enter_context(live)
-            self._console.show_cursor()  # A hidden cursor could not be restored after SIGKILL.
+            self._console.show_cursor()  # rich hides the cursor, and it would stay hidden after a SIGKILL.
             for stream in (sys.stdout, sys.stderr):  # Other output must appear above the progress.
                 if isinstance(stream, EscapingTextStream) and stream.isatty():
                     self._exit.callback(setattr, stream, "inner", stream.inner)
@@ -123,11 +123,11 @@ class Display:
 
     @property
     def width(self) -> int:
-        """The number of columns that a line may take."""
+        """The maximum width of a line, in columns."""
         return self._console.width if self.is_terminal else _WIDTH
 
     def follow(self, view: Callable[[], LiveView]) -> None:
-        """Keep a view up to date until the `with` block ends. Plain lines go to standard error."""
+        """Poll `view` and show it until the `with` block ends. Without a terminal, log it to standard error."""
         if self._animated:
             self._screen = lambda: view().screen
         elif not self._quiet:
@@ -187,7 +187,6 @@ class Display:
 
 
 def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:
-    """Print a view's plain lines whenever its state changes, and at least every `LOG_EVERY_S`."""
     state, logged_s = None, time.monotonic()
     while not stop.wait(_POLL_EVERY_S):
         now = view()
@@ -204,10 +203,7 @@ def _text(value: str) -> "Text":
 
 
 def _column_widths(texts: Mapping[str, Sequence[str]], width: int, spare: Sequence[str]) -> dict[str, int]:
-    """Return column widths that fit into `width` without breaking a word, or an empty dict if there are none.
-
-    `texts` maps each column's name to its values. The columns in `spare` are omitted if necessary.
-    """
+    """Return column widths that fit into `width` without breaking a word, or {} if that is impossible."""
     from rich.cells import cell_len
 
     wanted, widths = {}, {}

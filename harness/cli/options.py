@@ -57,7 +57,7 @@ exit_codes = click.option(
     "--exit-codes",
     type=click.Choice(("acked", "bisect")),
     default="acked",
-    expose_value=False,  # `command_line.exit_status` reads the option, so that it also covers usage errors.
+    expose_value=False,  # `command_line.exit_status` reads this option, so it applies even if parsing fails.
     help="bisect: 0 passed, 1 failed, 125 inconclusive, 128 error, as `git bisect run` expects.",
 )
 

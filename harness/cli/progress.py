@@ -1,7 +1,7 @@
 """Shows the progress of a single run or of a batch of runs.
 
-A batch prints one line for each finished run. On a terminal, it also shows the runs that are in progress. Their
-state is read from their directories, because they execute in other processes.
+For a batch, one line is printed for each finished run. A terminal also shows the runs that are in progress. They
+execute in other processes, so their state is read from their directories.
 """
 
 import contextlib
@@ -58,7 +58,7 @@ class BatchProgress:
             self.note(line)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
-        """Print a line for a finished run. On a terminal, fuzzing runs that were not saved are only counted."""
+        """Print a line for a finished run. On a terminal, print nothing for a run whose files were discarded."""
         self._running.pop(planned.name, None)
         self._verdicts[entry.summary.verdict] += 1
         if self._total and not entry.summary.skipped:
@@ -84,7 +84,7 @@ class BatchProgress:
         return self.record.runs + self._verdicts.total()
 
     def _details(self, entry: JournalEntry, place: str) -> str:
-        """Return a run's statistics, error or skip reason. A repeated message refers to its first occurrence."""
+        """Return a run's statistics, error or skip reason. A repeated reason is shortened to "see [3/10]"."""
         run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
@@ -99,7 +99,6 @@ class BatchProgress:
         return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
-        """Estimate the remaining time from the finished runs. Return "" if it is a minute or less."""
         left_s = (
             statistics.fmean(self._seconds[-100:] or [0]) * ((self._total or 0) - self._done()) / self._jobs
         )
@@ -142,7 +141,7 @@ _PHASES = {
 
 
 def run_view(directory: Path) -> LiveView:
-    """Return the view of the run in a directory."""
+    """Return the current progress of the run that is being recorded in `directory`."""
     now = run_state.latest(directory)
     if now is None:
         return LiveView()

@@ -102,11 +102,11 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
 
 
 def last_line(directory: Path, label: str) -> str:
-    """Return the line that ends a result: the path of the page, or of the directory if there is no page."""
+    """Return the last line of a command's output, which names `report.html` if it exists, or else `directory`."""
     page = directory / "report.html"
     return f"{label}: {page}" if page.is_file() else f"kept in {directory}"
 
 
 def check_hint(run: Recording) -> str:
-    """Return the hint for a run that ended before it was checked."""
+    """Return a hint that tells the user how to check a run that ended early."""
     return f"`{check_command(run.directory, run.scenario)}` checks what was recorded"

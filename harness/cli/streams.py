@@ -1,8 +1,7 @@
 """Replaces standard output and error with streams that tolerate write errors and escape control characters.
 
 `acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
-traceback and exit with status 1, which Acked uses for the verdict *failed*. These streams discard the output
-instead. All output goes through them, including that of click, rich, argparse, plugins and the interpreter.
+traceback and exit with status 1, which Acked uses for the verdict *failed*. These streams discard the output.
 """
 
 import errno
@@ -71,7 +70,7 @@ def install() -> TolerantStream:
     for fd in (0, 1, 2):
         try:
             os.fstat(fd)
-        except OSError:  # Fill a closed descriptor. Otherwise the next opened file would receive the output.
+        except OSError:  # Reopen a closed descriptor, or the next file to be opened would receive the output.
             os.open(os.devnull, os.O_RDWR)
     output = TolerantStream(1)
     sys.stdout, sys.stderr = _text(output, sys.stdout), _text(TolerantStream(2), sys.stderr)

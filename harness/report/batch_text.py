@@ -1,6 +1,7 @@
 """Formats the result of a batch of runs as sections of text, for the terminal, Markdown and the HTML page.
 
-This includes the results of the probe, a run that measures which copies of a write exist when it is acknowledged.
+Three terms recur. A *test case* is one scenario, which may be run several times. A *finding* is a violation that
+one or more runs showed. A *probe* is a run that measures which copies of a write exist when it is acknowledged.
 """
 
 import os
@@ -23,7 +24,7 @@ from harness.report import overview, summary_text
 from harness.text import plural
 
 SCREEN_LINES = 20
-"""The maximum total number of lines in the sections of a short summary."""
+"""The maximum number of lines that `fit_to_screen` returns, summed over all sections."""
 
 ANSWER = "Which scenarios lose acknowledged writes"
 
@@ -54,7 +55,7 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
 
 
 def setup(config: ConfigAnswer) -> str:
-    """Describe the mode that a configuration implements, and what performs its failovers."""
+    """Describe the replication mode of a server configuration, and who performs its failovers."""
     return (
         f"Mode {config.mode}: an acknowledged write must be {config.guarantee}. "
         f"Failover by {config.failover_by}."
@@ -67,7 +68,7 @@ def caveats(result: BatchResult) -> tuple[str, ...]:
 
 
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
-    """Yield the lines of an explanation as (label, text). Causes that need the same change are grouped."""
+    """Yield (label, text) lines that explain a loss. Causes that are fixed by the same change are grouped."""
     for change in dict.fromkeys(cause.change for cause in explanation.causes):
         for cause in (each for each in explanation.causes if each.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
@@ -82,7 +83,7 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the nonempty sections that follow the main ones. Paths in them start with `directory`."""
+    """Yield the sections that follow those of `answer`. Paths in them start with `directory`."""
     unchecked = [_test_cases_alike(group, directory) for group in overview.needing_attention(result)]
     for section in (
         *(
@@ -100,7 +101,7 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
 
 
 def tables(result: BatchResult) -> Iterator[Section]:
-    """Yield the sections that a short summary omits: the comparisons of backends and modes, and the confidence."""
+    """Yield the comparison of backends, the comparison of modes, and the statistical confidence."""
     examples = overview.examples(result.test_cases)
     if backends := compared_backends(examples):
         rows = (
@@ -156,7 +157,7 @@ def size(shortest: Counterexample) -> str:
 
 
 def shrinking(shortest: Counterexample) -> str:
-    """Describe how far a finding was shrunk, and how often the shrunk scenario reproduced it."""
+    """Describe the size of a shrunk counterexample, and how often it reproduced the finding."""
     text = f"{'Shrunk to' if shortest.complete else 'The shortest so far has'} {size(shortest)}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
@@ -176,10 +177,7 @@ def rerun_command(path: Path) -> str:
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
-    """Return whether the explanations of the configuration make a separate section for this finding redundant.
-
-    An explanation of lost writes mentions neither the run's other violations nor a shrunk counterexample.
-    """
+    """Return whether `config` already explains this finding, so that the finding needs no section of its own."""
     explanations = config.explanations if config else ()
     explained = {each.test_case for each in explanations if finding.lost or not each.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
@@ -249,7 +247,7 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
 
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
-    """Yield each probe's conclusion, and when the primary stops waiting for unavailable replicas."""
+    """Yield each probe's conclusion, and how long the primary waited for its replicas while they were down."""
     usual = [each for each in probes if probes[1:] and _is_as_guaranteed(each)]
     if usual:
         yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."

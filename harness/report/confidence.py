@@ -1,9 +1,8 @@
-"""Estimates how much confidence runs without lost writes justify, and lists what weakens the evidence.
+"""Estimates an upper bound on the risk of losing writes, from runs that lost none, and lists the caveats.
 
 Each failover counts as one trial. Writes do not count as trials, because one bad failover loses many writes at
 once, and most writes are never at risk. If none of n independent trials loses a write, the probability of a loss
-is below 3/n with 95% confidence. This is the rule of three (Hanley and Lippman-Hand, 1983), which is always
-slightly more conservative than the exact bound.
+is below 3/n with 95% confidence. This is the rule of three (Hanley and Lippman-Hand, 1983).
 """
 
 from collections import Counter
@@ -24,10 +23,9 @@ SHORT_S = 60.0
 
 
 def from_runs(runs: Iterable[RunSummary]) -> Confidence:
-    """Return the confidence that the runs justify. Pass all runs of one system and mode, whatever their verdicts.
+    """Return the estimate for `runs`, which must be all runs of one system and mode, whatever their verdicts.
 
-    If any run has a loss or a violation, no bound is given. Failovers of inconclusive runs and of runs that ended
-    in an error do not count toward the bound.
+    If any run has a loss or a violation, no bound is given. Only runs that passed contribute to the bound.
     """
     runs = tuple(runs)
     checked = [run for run in runs if run.lost or (run.looked_for and _has_verdict(run))]
@@ -66,10 +64,10 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
 
 
 def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
-    """Return the confidence for each mode of a verification. Different systems are never combined.
+    """Return an estimate for each mode that `acked verify` tested. Different systems are never combined.
 
-    If a mode has test cases in the matrix, its passing example scenarios are not counted, because they have their
-    own settings and many are designed to lose writes.
+    Example scenarios have their own settings, and many are designed to lose writes. Those that passed are
+    therefore ignored, unless the mode was tested with nothing else.
     """
     systems = Counter(
         mode
@@ -108,7 +106,7 @@ def _has_verdict(run: RunSummary) -> bool:
 
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
-    """Keep one simulated run per seed and number of lost writes, preferring the run with the most failovers."""
+    """Drop simulated runs that have the same seed and the same number of losses, as they are not independent."""
     simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]

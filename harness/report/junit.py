@@ -1,13 +1,13 @@
 """Formats results as JUnit XML for continuous integration.
 
-A single run, or each test case of a batch, becomes one `testcase` element. The outcomes map as follows:
+A single run, or each test case in a batch of runs, becomes one `testcase` element. Outcomes map as follows:
 
 passed        a passed test case, with the checks as its output
 flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
 failed        a failure of type `failed`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
-skipped       a skipped test case, with the reason. This also covers test cases that are waiting for their turn,
-              are not applicable, or have only known findings
+skipped       a skipped test case, with the reason. This includes test cases that are postponed to a later nightly
+              run, are not applicable, or show only violations that the user has listed as known
 error         an error: the harness or a node failed
 """
 
@@ -34,7 +34,7 @@ def of_run(run: RunSummary) -> bytes:
 
 
 def of_batch(result: BatchResult) -> bytes:
-    """Return the report of a batch, with a test case for everything that its verdict depends on."""
+    """Return the report of a batch. Each gap in coverage that prevents a pass becomes a failed test case."""
     gaps = [_case("gaps", gap, Verdict.INCONCLUSIVE, gap, [gap], seconds=0.0) for gap in result.gaps]
     name = f"acked {result.command}"
     return _document({name: list(map(_of_test_case, result.test_cases)), f"{name}: gaps": gaps})
@@ -69,7 +69,6 @@ def _case(
     *,
     seconds: float,
 ) -> ET.Element:
-    """Return a `testcase` element. It is marked as skipped if `verdict` is None."""
     element = _element("testcase", classname=classname, name=name, time=f"{seconds:.3f}")
     if verdict is None:
         child = _element("skipped", message=message)
@@ -83,7 +82,6 @@ def _case(
 
 
 def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
-    """Return a file with these suites of test cases. Empty suites are left out."""
     root = _element("testsuites", **_totals([each for cases in suites.values() for each in cases]))
     for name, cases in suites.items():
         if cases:
@@ -94,7 +92,7 @@ def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
 
 
 def _details(result: RunSummary, message: str) -> Iterator[str]:
-    """Yield the body of a test case. It repeats the message, because GitLab does not show that attribute."""
+    """Yield the body of a test case. It repeats the `message` attribute, which GitLab does not display."""
     yield message
     for cause in result.causes:
         yield ""

@@ -1,8 +1,4 @@
-"""Formats results as Markdown, for a GitHub job summary or a comment.
-
-A summary contains no links, because the HTML reports are not reachable from there. The function `text` escapes
-all values.
-"""
+"""Formats results as Markdown, for a GitHub job summary or a comment. Every value must be escaped with `text`."""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -28,7 +24,7 @@ _ACTIVE = re.compile(
     r"|(?P<tick>`)|[\\*\[\]<>|&~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]|(?<=\d)[.)](?= |$)",
     re.IGNORECASE,
 )
-"""Matches Markdown syntax. GitHub turns even escaped text into links and mentions, so those are set as code."""
+"""Matches Markdown syntax, links and mentions. GitHub ignores escapes in the last two, so they get backticks."""
 
 
 def text(value: object) -> str:
@@ -84,7 +80,7 @@ def of_run(run: RunSummary) -> bytes:
 
 
 def of_batch(result: BatchResult) -> bytes:
-    """Return the summary of a batch. Paths in it are relative to the results directory."""
+    """Return the summary of a batch of runs. Paths in it start with the name of the batch's directory."""
     directory = Path(Path(result.directory).name)
     sections = (
         *batch_text.answer(result, directory),

@@ -1,4 +1,4 @@
-"""Builds the headlines and short descriptions of results that all report formats share."""
+"""Builds the headlines (one-line summaries) and other short texts that all report formats share."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -11,10 +11,10 @@ from harness.text import brief, first_few, plural
 from harness.verdict import Verdict
 
 MOST_NAMED = 3
-"""The maximum number of test cases that a headline names after a count."""
+"""The maximum number of test cases that a headline lists by name."""
 
 LONG_WAIT_S = 8.0
-"""Waits of at least this length appear in the batch report. Shorter waits appear only on the run's page."""
+"""The report of a batch of runs mentions a blocked primary only if it was blocked for at least this long."""
 
 EXPECTATIONS = "expectations"
 """The name of the checker that evaluates a scenario's `expect` field."""
@@ -77,7 +77,7 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
-    """Return the test cases that need attention and that no finding explains, grouped by state and headline."""
+    """Return the test cases whose problem is not already reported as a finding, grouped by state and headline."""
     explained = {name for finding in result.findings for name in finding.test_cases}
     groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
     for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
@@ -98,7 +98,7 @@ def inapplicable(result: BatchResult) -> Section:
 
 
 def waits(result: BatchResult) -> Section:
-    """Return the section that lists how long primaries blocked. A longer timeout would not have been detected."""
+    """Return the section on how long each primary was observed to block. It might have given up later."""
     lines = (
         f"{run.name}: {fact.text}"
         for run in examples(result.test_cases)
@@ -109,18 +109,18 @@ def waits(result: BatchResult) -> Section:
 
 
 def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:
-    """Return the weaknesses that all modes have in common, so that a report can list them only once."""
+    """Return the caveats that apply to the estimates of all modes, so that a report can list them only once."""
     lists = [estimate.weaknesses for estimate in by_mode.values()]
     return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
 
 
 def why(result: RunSummary) -> str:
-    """Return the cause of a headline in one sentence, or "" if none is known."""
+    """Return one sentence that explains the run's verdict, or "" if no cause is known."""
     return next((brief(cause.sentence) for cause in result.causes if cause.verdict is result.verdict), "")
 
 
 def headline(result: RunSummary) -> str:
-    """Return the headline that is shown next to the outcome. Long values are shortened, except in an error."""
+    """Return the run's headline. Long values in it are abbreviated, unless the run ended in an error."""
     if result.skipped:
         return result.skipped
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)
@@ -132,7 +132,7 @@ def finding(result: RunSummary) -> str:
 
 
 def explanation(cause: RootCause) -> Iterator[str]:
-    """Yield the steps of a cause with their times, and then its consequences."""
+    """Yield the timed events that led to a violation, followed by its consequences."""
     for step in cause.steps:
         yield brief(step.text) if step.at_ns is None else f"{step.at_ns / 1e9:.3f} s: {brief(step.text)}"
     yield from (f"as a result, {brief(consequence)}" for consequence in cause.consequences)

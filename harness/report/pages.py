@@ -54,7 +54,6 @@ class _SharedTemplates(jinja2.BytecodeCache):
 
 @functools.cache
 def _engine() -> jinja2.Environment:
-    """Return the template engine. It escapes every value, and refuses undefined names."""
     engine = jinja2.Environment(
         loader=jinja2.PackageLoader("harness.report"),
         autoescape=True,
@@ -97,7 +96,6 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
-    """Return the findings that are grouped under a cause, by checker."""
     folded, found = set(cause.findings), {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
         found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in folded]

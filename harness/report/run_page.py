@@ -1,7 +1,4 @@
-"""Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary.
-
-The page links to the run's files and to its batch, and lists the commands that reproduce the run.
-"""
+"""Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary."""
 
 import os
 import shlex
@@ -69,13 +66,13 @@ def files_of(directory: Path) -> RunFiles:
 
 
 def to_batch(directory: Path) -> PageLink | None:
-    """Return the link to the page of the batch, if the run is a part of one."""
+    """Return a link to the report of the batch (set of runs) that contains this run, or None if there is none."""
     in_batch = (directory.parent.parent / PROGRESS_FILE).exists()
     return PageLink("../../report.html", "all test cases") if in_batch else None
 
 
 def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, str]]:
-    """Yield the purpose and the text of each command that repeats or checks the run."""
+    """Yield (description, command line) for each command that repeats or checks the run."""
     again = [
         "acked",
         "run",
@@ -84,7 +81,7 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)
     backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
-    # Repeating a simulation gives the same result, and the other backends need the user's hosts, VMs or database.
+    # Suggest --times only for local processes. A simulation is deterministic, and other backends need extra setup.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
         backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
@@ -98,7 +95,7 @@ REPORT_FILE = "report.html"
 
 
 class RunPage(Struct, frozen=True, kw_only=True):
-    """The contents of a run's page. All times count from the history's origin."""
+    """The contents of a run's page. All times are relative to the start of the history."""
 
     result: RunResult
     scenario: Scenario | None
@@ -116,7 +113,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
     @property
     def elects(self) -> bool:
-        """Whether Acked can observe how a new primary is chosen. It cannot if it has only client endpoints."""
+        """Whether Acked can observe elections, which is impossible if it has only client access to the servers."""
         return self.scenario is not None and not assembly.is_endpoints(self.scenario.backend)
 
 

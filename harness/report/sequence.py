@@ -1,8 +1,8 @@
 """Builds the sequence chart of a run, and formats it as text.
 
-In the chart, time runs downward, with one column for the clients and one for each node. The rows are client
-operations, node events and faults. Repeated node events are collapsed. For a long run, the chart shows only the
-rows near the faults and near the steps that explain the most severe violation.
+In the chart, time runs downward, with one column for the clients and one for each node. The rows show client
+operations, faults and node events (records that a node emits, such as "elected" or "stored entry 7"). For a long
+run, the chart shows only the rows near the faults and near the events that led to the most severe violation.
 """
 
 import sys
@@ -39,14 +39,13 @@ MOST_VALUES: Final = 12
 
 
 class Row(Struct, frozen=True, kw_only=True):
-    """One event in the chart."""
+    """One row of the chart."""
 
     at_ns: int
     who: str | None
     """The column: a node's name or `CLIENTS`. If it is None, the row spans all columns."""
     kind: str
-    """The CSS class: `call`, `ok`, `fail`, `info`, `lost`, `wrong`, `read`, `fault`, `decisive`, or for node
-    events `routine` or `major`."""
+    """The row's CSS class, such as `call`, `ok`, `lost` or `fault`."""
     text: str
     operation: int | None = None
     injection: int | None = None
@@ -81,7 +80,7 @@ def operation_rows(history: Iterable[Operation], workload: Workload, stopped_ns:
 
 
 def _final_reads(reads: Sequence[Operation], workload: Workload) -> Iterator[Row]:
-    """Yield each node's final state. If the nodes share many values, the rows only count those values."""
+    """Yield each node's final state. If many values are on all nodes, those values are counted, not listed."""
     seen: dict[str, Counter[str]] = {}
     at_ns: dict[str, int] = {}
     for read in reads:
@@ -116,7 +115,7 @@ def _response(operation: Operation, workload: Workload) -> str:
 
 
 def _value(operation: Operation, *, blind: bool) -> str:
-    """Format the value of a response: only the reads of a transaction, and "" for a plain write."""
+    """Format the value of a response. For a transaction, show only what it read. For a plain write, return ""."""
     value, asked = operation.value, operation.args[0] if operation.args else None
     if value is None and blind:
         return ""
@@ -129,7 +128,6 @@ def _value(operation: Operation, *, blind: bool) -> str:
 
 
 def _short(value: Any) -> str:
-    """Format a value, without the middle of a long list."""
     if not isinstance(value, list | tuple) or len(value) <= MOST_VALUES:
         return str(value)
     half = MOST_VALUES // 2
@@ -138,7 +136,6 @@ def _short(value: Any) -> str:
 
 
 def _argument(argument: Any) -> str:
-    """Format the argument of a call."""
     if _is_transaction(argument):
         return "; ".join(" ".join(str(part) for part in step if part is not None) for step in argument)
     return ", ".join(argument) if _is_key_list(argument) else _short(argument)
@@ -149,7 +146,6 @@ def _is_key_list(value: Any) -> TypeGuard[Sequence[str]]:
 
 
 def _is_transaction(value: Any) -> TypeGuard[Sequence[Sequence[Any]]]:
-    """Return whether the value is a transaction, which is a list of lists."""
     return (
         isinstance(value, list | tuple)
         and bool(value)
@@ -166,7 +162,7 @@ def node_rows(events: Iterable[NodeEvent]) -> Iterator[Row]:
 
 
 def role_changes(samples: Iterable[StatusSample]) -> Iterator[Row]:
-    """Yield a row whenever a node's status shows another role."""
+    """Yield a row whenever a node's role changes between two status samples."""
     latest: dict[str, str] = {}
     for sample in samples:
         text = f"answers as {sample.role}" if sample.role else "does not answer"
@@ -198,15 +194,15 @@ MOST_ROWS: Final = 80
 EXCERPT_ROWS: Final = 36
 """The number of rows that are shown for a longer run."""
 MOST_EVENTS: Final = 20_000
-"""If there are more operations or node events than this, only those near the explanation become rows."""
+"""If a run has more operations or node events than this, rows are built only near the violation and the faults."""
 MOST_FAULTS: Final = 5
-"""The chart marks at most this many faults of a cause, and shows as many faults near the explanation."""
+"""The maximum number of faults that are marked as causes, and of faults around which a long run shows rows."""
 MOST_REPEATS: Final = 5
-"""A node event that occurs more often than this is collapsed."""
+"""If a node repeats an event more often than this, most of the repetitions are omitted."""
 
 
 class Gap(Struct, frozen=True, kw_only=True):
-    """A placeholder for omitted rows. `rows` is their number, or None in a very long run."""
+    """A placeholder for omitted rows. `rows` is their number, or None if they were not counted."""
 
     rows: int | None
 
@@ -217,7 +213,7 @@ class Gap(Struct, frozen=True, kw_only=True):
 
 
 class Chart(Struct, frozen=True, kw_only=True):
-    """The rows of a run, and the causes of its violations. The marks in the rows are about the first cause."""
+    """The rows of a run, and its violations. `Row.marks` refers only to the first violation."""
 
     columns: tuple[str, ...]
     rows: tuple[Row | Gap, ...]
@@ -263,7 +259,6 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
 
 
 def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[int]:
-    """Yield the times at which nodes stored the operation's log entry."""
     for event in events:
         if (
             isinstance(event, Stored)
@@ -283,7 +278,7 @@ def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequen
 
 
 def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
-    """Mark a cause's faults and operations, and add a row for its decisive step. `rows` must be sorted by time."""
+    """Mark the faults and operations involved in a violation, and insert a row for the event that caused it."""
     rows, lost, broken_ns = list(rows), list(ranges(cause.lost)), None
 
     def mark(index: int, text: str) -> None:
@@ -313,7 +308,6 @@ def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:
 
 
 def _cited_operations(cause: RootCause) -> dict[int, str]:
-    """Return the marks of operations by id."""
     marks = (
         (cause.operation, "the operation that shows the violation"),
         (cause.lost_write, "the lost write"),
@@ -375,19 +369,16 @@ def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[
 
 
 def _distance(centres: Sequence[int], index: int) -> int:
-    """Return the distance from an index to the nearest of the sorted `centres`."""
     after = bisect_left(centres, index)
     return min((abs(centre - index) for centre in centres[max(0, after - 1) : after + 1]), default=1 << 62)
 
 
 WIDTH: Final = 24
 MOST_EXPLANATIONS: Final = 3
-"""The text form lists at most this many violations."""
 
 _NARROWEST = 14
 
 _TIME = 11
-"""The width of the times on the left."""
 
 
 def chart_of(directory: Path) -> Chart:
@@ -402,7 +393,7 @@ def format_chart(chart: Chart, width: int = sys.maxsize) -> str:
 
 
 def rows(chart: Chart, width: int) -> Iterator[str]:
-    """Yield the chart's lines within `width`. If the columns would be too narrow, use a list with node names."""
+    """Yield the chart's lines. If the columns do not fit into `width`, prefix each line with its node instead."""
     each = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
     words = (word for row in chart.rows if isinstance(row, Row) and row.who for word in row.text.split())
     listed = each < WIDTH and each < max((_NARROWEST, *map(len, words)))

@@ -1,7 +1,4 @@
-"""Formats the text summary of a run.
-
-The functions that format statistics and node events are also used by the HTML pages and their charts.
-"""
+"""Formats the text summary of a run, and the statistics that the HTML pages also show."""
 
 from collections.abc import Iterator, Sequence
 
@@ -15,10 +12,10 @@ from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
 NOT_LOOKED_FOR = "not looked for"
-"""Replaces the number of losses when no final read covered any acknowledged write."""
+"""Shown instead of the number of lost writes if the final reads covered none of the acknowledged writes."""
 
 MOST_OUTAGES = 10
-"""A summary lists this many outages. The page and the JSON have all of them."""
+"""The text summary lists at most this many outages."""
 
 STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
 
@@ -28,7 +25,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
 
     A `short` summary lists only the names of the checks, so that the verdict does not scroll off the screen.
     """
-    # A run that failed before its first write shows only the error.
+    # If an error ended the run before its first write, omit the statistics and the checks.
     checked = bool(result.checks) and bool(
         result.acknowledged + result.failed_operations + result.unknown or not result.error
     )
@@ -59,7 +56,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
 
 
 def finding(result: RunResult) -> Iterator[str]:
-    """Yield the verdict with its headline, and then each cause. `>` marks the step that caused the violation."""
+    """Yield the verdict, and then the explanation of each violation, in which `>` marks the decisive event."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
@@ -83,7 +80,6 @@ def finding(result: RunResult) -> Iterator[str]:
 
 
 def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
-    """Yield a line for each check: its name, its outcome and its summary."""
     width = max((len(check.checker) for check in checks), default=0)
     for check in checks:
         yield (
@@ -116,7 +112,7 @@ def saturation(run: RunResult | RunSummary) -> str:
 
 
 def losses(result: RunResult | RunSummary) -> str:
-    """Describe how many acknowledged writes were lost, and how many of the losses were permitted."""
+    """Describe how many acknowledged writes were lost, and how many of those losses the guarantee permits."""
     if result.lost is None:
         return f"losses {NOT_LOOKED_FOR}"
     text = f"{result.lost} lost"
@@ -150,7 +146,7 @@ def stop(run: RunSummary) -> str:
 
 
 def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
-    """Yield a line for each precondition, with its facts."""
+    """Yield a line for each precondition, which is something that must happen for the run to be conclusive."""
     return (f"precondition {'met' if each.met else 'not met'}: {each.text}" for each in run.preconditions)
 
 
@@ -218,7 +214,7 @@ def milliseconds(value: float | None) -> str:
 
 
 def describe(event: events.NodeEvent) -> str:
-    """Describe a node event without the node's name. Return "" for an event that the reports do not show."""
+    """Describe an event that a node recorded, omitting the node's name. Return "" if reports hide this event."""
     match event:
         case events.Stored(epoch=epoch, first=first, last=last, medium=medium):
             where = "on disk" if medium is events.Medium.DISK else "in memory"

@@ -1,9 +1,9 @@
 """Builds the table that compares the async, semi-sync and sync modes, from the measurements of `acked verify`.
 
-The numbers of copies and lost writes come from the matrix of modes and fault scenarios. Latency is measured in one
-extra test case per mode. In it, the round-trip time is first 2 ms and then 20 ms. Next, one replica is slowed
-down, and finally it is killed. Without these delays, the differences between the modes would be smaller than the
-noise. A value that no run measured is shown as "not measured", and is never inferred from the mode's contract.
+The numbers of copies and of lost writes come from the *matrix*, which runs each mode in each fault scenario.
+Latency is measured in one extra test case per mode. That test case injects a round-trip time of 2 ms and then of
+20 ms, slows down one replica, and finally kills that replica. Without the injected delays, the differences between
+the modes would be smaller than the noise. A value that no run measured is shown as "not measured".
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,11 +24,11 @@ from harness.verify.verify_run import VerifyRun
 MODES = (Mode.ASYNC, Mode.SEMI_SYNC_MEMORY, Mode.SEMI_SYNC, Mode.SYNC)
 
 FEWEST_WRITES = 5
-"""A median needs this many acknowledged writes."""
+"""The minimum number of attempted writes for which a median latency is reported."""
 
 _PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
 _TEST_CASE = "latency"
-# Because the first step has a condition, the steps run in order, and a slow injection cannot make them overlap.
+# A plan with a `when` condition runs its steps strictly in order, so these cannot overlap on a slow host.
 _NEAR = FaultStep(
     fault="flaky",
     target="all",
@@ -63,7 +63,7 @@ def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
         mode=mode,
         nodes=plan.nodes,
         backend=plan.backends[0],
-        clients=16,  # enough that a waiting write does not delay the next call
+        clients=16,  # With this many clients, a blocked write does not delay the next one.
         rate=50.0,
         time_limit_s=3.5,
         seed=seed_of(plan.seed, _TEST_CASE),  # all modes get the same simulated hardware
@@ -74,7 +74,7 @@ def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
 
 
 def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
-    """Return the comparison on one backend, or None if the matrix has fewer than two of its modes."""
+    """Return the comparison for one backend, or None if fewer than two of `MODES` were tested on it."""
     matrix = [
         (test_case, result)
         for test_case, result in done
@@ -99,14 +99,14 @@ class _Unmeasured(Exception):
 
 
 class _ModeRuns(Struct, frozen=True):
-    """One mode's row of the matrix, and all results by the name of their test case."""
+    """The matrix runs of one mode. `by_name` maps the name of every test case to its result."""
 
     mode: Mode
     matrix: Sequence[tuple[VerifyRun, RunResult]]
     by_name: Mapping[str, RunResult]
 
     def fault_scenario(self, name: str) -> tuple[str, RunResult]:
-        """Return the name and result of a fault scenario's test case, which must have passed or lost writes."""
+        """Return the test case's name and result. Raises _Unmeasured unless it passed or lost writes."""
         for test_case, result in self.matrix:
             if test_case.fault == name and (
                 result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)

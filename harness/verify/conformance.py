@@ -1,8 +1,8 @@
 """Implements `acked system check`, which tests each method of an adapter against running servers.
 
-A faulty adapter causes wrong verdicts. For example, a kill that leaves the server running hides lost writes, and a
-client that reports a timeout as a definite failure causes false positives. Each step in `_STEPS` returns a
-description of what worked, or raises an exception that describes the problem.
+An *adapter* is the class through which Acked controls a database, and its *contract* declares what the database
+guarantees. A faulty adapter causes wrong verdicts. For example, a client that reports a timeout as a definite
+failure causes false positives. Each step in `_STEPS` returns a description of what worked, or raises an exception.
 """
 
 import asyncio
@@ -37,14 +37,14 @@ BRIEF_S = 0.2
 """The time that a request is given to reach a server."""
 
 _FIRST_WAITS = 8
-"""Calls are canceled after 1 to this many event loop iterations, while the driver is connecting and sending."""
+"""`_cancel` cancels calls after 1, 2, … up to this many event loop iterations, while they are connecting."""
 
 _FIRST_EPHEMERAL_PORT = 32768
-"""The start of the range from which the kernel assigns ports. Ports in this range need not be declared."""
+"""The first port that the kernel assigns automatically. An adapter need not declare ports from here on."""
 
 
 class StepResult(NamedTuple):
-    """The result of one step. `missing` means an absent optional capability, and `wrong` a bug in the adapter."""
+    """The result of one step. The state is `missing` if an optional feature is absent, and `wrong` for a bug."""
 
     step: str
     state: Literal["ok", "missing", "wrong", "not tried"]
@@ -56,7 +56,7 @@ class _Alarm(Exception):
 
 
 class _Missing(Exception):
-    """The adapter lacks an optional capability."""
+    """The adapter lacks an optional feature."""
 
 
 async def check_adapter(
@@ -102,7 +102,6 @@ async def check_adapter(
 
 
 def _place(error: Exception, system: System) -> str:
-    """Return the innermost location in the exception's traceback that is in the adapter's module, or ""."""
     for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
         if frame.f_globals.get("__name__") == type(system).__module__:
             return f" (in `{frame.f_code.co_name}`, {frame.f_code.co_filename}:{line})"
@@ -171,7 +170,7 @@ async def _lag(subject: SystemUnderTest) -> str:
 
 
 async def _cancel(subject: SystemUnderTest) -> str:
-    """Cancel each type of call while it connects and while it waits for a response, as a run's timeouts do."""
+    """Check that calls can be canceled while they connect or wait for a response, as happens on a timeout."""
 
     async def cancel_after(*waits_s: float) -> None:
         calls = (
@@ -217,7 +216,7 @@ async def _waiting(subject: SystemUnderTest) -> str:
         }
 
     async def shows(f: str, node: str) -> bool:
-        with contextlib.suppress(Exception):  # a read may wait with the write, or be refused
+        with contextlib.suppress(Exception):  # The read may block behind the write, or be refused.
             async with asyncio.timeout(5 * BRIEF_S):
                 while True:
                     value = (await subject.call(f, KEY if f == "get" else [KEY], node=node)).value
@@ -243,7 +242,7 @@ async def _waiting(subject: SystemUnderTest) -> str:
 
 
 async def _write_timeout(subject: SystemUnderTest) -> str:
-    """Check that a write to paused servers is not reported as failed if it takes effect after they resume."""
+    """Send a write to paused servers. If the adapter reports a definite failure, it must never take effect."""
     await subject.settle()
     element = next(subject.numbers)
     async with subject.client() as client:
@@ -384,7 +383,7 @@ async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> ap
 
 
 async def _timeouts(subject: SystemUnderTest) -> str:
-    """Compare the declared timeouts with a measured failover. One retry allows for a split vote or a busy host."""
+    """Compare the declared timeouts with the duration of a failover. Measure again if it was too slow."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
     if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
@@ -406,7 +405,7 @@ async def _timeouts(subject: SystemUnderTest) -> str:
 
 
 async def _time_failover(subject: SystemUnderTest) -> float:
-    """Pause the primary and time its replacement. A kill would close connections and so bypass the timeouts."""
+    """Pause the primary and time the failover. After a kill, peers would notice without waiting for a timeout."""
     await subject.settle()
     loop = asyncio.get_running_loop()
     others = tuple(node for node in subject.nodes if node != subject.primary)
@@ -422,7 +421,7 @@ async def _time_failover(subject: SystemUnderTest) -> float:
                     f"declare the timeout in `timeouts`, "
                     "or a manual `failover` in the contract"
                 )
-        # Resuming the old primary would test the system's fencing instead of the adapter.
+        # Kill the old primary. Resuming it would test the database's fencing, which is not the adapter's job.
         if isinstance(machine := subject.cluster.machines[subject.primary], api.Killable):
             await machine.kill()
     await _restart(subject, subject.primary)

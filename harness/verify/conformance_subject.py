@@ -1,7 +1,4 @@
-"""Wraps the running system that `acked system check` tests, and validates the responses of its adapter.
-
-The steps of the check are in `conformance`. This module contains the calls that they share.
-"""
+"""Helpers for `acked system check`, which tests an adapter (the class through which Acked controls a database)."""
 
 import asyncio
 import contextlib
@@ -20,7 +17,7 @@ from harness.scenario.scenario import Scenario
 T = TypeVar("T")
 
 ANSWER_S = 5.0
-"""How long one call may take. A client's own timeout is tested only if it is shorter."""
+"""The time limit for one call. If the adapter's client has a longer timeout, that timeout is never exercised."""
 
 PROMOTION_S = 2.0
 """The time that a failover may take in addition to twice the system's longest timeout."""
@@ -34,11 +31,11 @@ class AdapterError(Exception):
 
 
 class StepUnsupportedError(Exception):
-    """The backend lacks a capability that the step needs."""
+    """The backend lacks a capability, such as pausing processes, that a step of the check needs."""
 
 
 class SystemUnderTest:
-    """The running system, and the calls that the steps share."""
+    """A running cluster, with methods that invoke its adapter and validate the responses."""
 
     def __init__(self, scenario: Scenario, system: System, cluster: Cluster) -> None:
         self.scenario, self.system, self.cluster = scenario, system, cluster
@@ -60,9 +57,8 @@ class SystemUnderTest:
             with contextlib.suppress(Exception):
                 return await attempt()
             await asyncio.sleep(0.1)
-            await describe_status_errors(
-                self.system, self.nodes
-            )  # Refresh the node statuses, on which `route` depends.
+            # Query each node's status, because the adapter may use it to route requests.
+            await describe_status_errors(self.system, self.nodes)
         return await attempt()
 
     @contextlib.asynccontextmanager
@@ -100,7 +96,7 @@ class SystemUnderTest:
         return reply
 
     async def write(self) -> Reply:
-        """Append the next number, and keep it as `written`."""
+        """Append the next number to the list `KEY`, and store that number in `written`."""
         self.written = next(self.numbers)
         return await self.call("append", KEY, self.written)
 
@@ -116,7 +112,7 @@ class SystemUnderTest:
             ) from error
 
     async def find_primary(self) -> None:
-        """Set `primary`. Raises Wrong unless exactly one node claims that role."""
+        """Set `primary`. Raises AdapterError unless exactly one node claims that role."""
         statuses = await together(self.status(node) for node in self.nodes)
         roles = {
             node: each.role if each else "silent" for node, each in zip(self.nodes, statuses, strict=True)
@@ -129,7 +125,7 @@ class SystemUnderTest:
         self.primary = primaries[0]
 
     async def replicated(self) -> None:
-        """Raise Wrong unless every node has the last write."""
+        """Raise AdapterError unless every node has the last write."""
         if cold := plugins.implements(self.system, System.open_copy):
             await self.find_primary()
             applied = [(await status_of(self.system, node)).applied for node in self.nodes]
@@ -148,7 +144,7 @@ class SystemUnderTest:
         return node in contract.copies.required_nodes or contract.copies.count >= len(self.nodes)
 
     async def settle(self) -> None:
-        """Wait until all nodes have a new write and a status, and one of them is the primary."""
+        """Wait until a new write has reached all nodes, all nodes report a status, and exactly one is primary."""
         await self.eventually(self.write)
         await self.eventually(self.replicated)
         await self.eventually(self._all_answer)
@@ -160,7 +156,7 @@ class SystemUnderTest:
 
 
 def describe(error: Exception) -> str:
-    """Return an error as the detail of a step."""
+    """Format an exception for the user. The type is omitted for an AdapterError."""
     return (
         str(error)
         if isinstance(error, AdapterError)

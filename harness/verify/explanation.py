@@ -1,10 +1,10 @@
 """Explains the results of `acked verify --config`: which settings lose writes, and how to fix them.
 
-The adapter lists the risks of a configuration, each with the settings that fix it. This module matches those risks
-to the runs that lost writes, lists the risks that were not tested, and generates a file with the steps of the fix.
+A database's adapter lists the *risks* of a configuration. A risk is a way to lose writes, together with the
+settings that fix it. This module matches risks to the runs that lost writes, and generates a file with the fix.
 
-Fixing one risk can reveal another. For example, the durability of a relay log matters only once commits wait for
-it. Acked therefore applies each fix and asks the adapter for the risks again, until no new risk appears.
+Fixing one risk can reveal another. For example, an unflushed relay log matters only when commits
+wait for a replica. Acked therefore applies each fix and asks for the risks again, until no new risk appears.
 """
 
 import re
@@ -37,10 +37,7 @@ _TRIED, _ALL = "fix", "fix-all"
 
 
 class Explainer:
-    """Explains the runs of one configuration.
-
-    `cluster` is a scenario without faults whose configuration includes the server's effective settings.
-    """
+    """Explains the runs of one configuration. `cluster` is a fault-free scenario with the effective settings."""
 
     def __init__(self, cluster: Scenario) -> None:
         system = assembly.system(cluster)
@@ -55,11 +52,11 @@ class Explainer:
         self._settings = {each.name: str(each) for each in self._config.answers}
 
     def fix(self, runs: Sequence[RunSummary]) -> Fix:
-        """Return the changes that are proposed for the losses of all these runs together."""
+        """Return one fix that addresses the losses in all of `runs`."""
         return merge(risk for run in runs for risk in self._explaining_risks(run))
 
     def apply_fix(self, fix: Fix) -> Scenario | None:
-        """Return the cluster with the fix applied and its mode updated, or None if it could not run that way."""
+        """Return the cluster's scenario with the fix applied, or None if the resulting scenario is invalid."""
         try:
             return apply_fix(self._cluster, fix)
         except ScenarioError:
@@ -72,10 +69,7 @@ class Explainer:
         losses: LossesByMode,
         directory: Path,
     ) -> ConfigAnswer:
-        """Explain the runs of fault scenarios, which are saved in `directory`.
-
-        `tried` contains the runs with the fix, by name.
-        """
+        """Explain `runs`, which are saved in `directory`. `tried` maps names to the runs that tested the fix."""
         runs = [run for run in runs if run.fault in losses.fault_scenarios]
         fix = self.fix(runs)
         wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
@@ -108,7 +102,7 @@ class Explainer:
         )
 
     def _explaining_risks(self, run: RunSummary) -> list[Risk]:
-        """Return the risks that explain the lost writes of a run, or its missing copies."""
+        """Return the risks that explain why a run lost writes, or acknowledged them with too few copies."""
         if run.measurement:
             return [risk for risk in self._risks if run.measurement.broken.intersection(risk.skips)]
         return [
@@ -120,7 +114,7 @@ class Explainer:
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
     ) -> tuple[Snippet | None, Snippet | None]:
-        """Return the files with the proposed fix and with the fixes for all risks. Each lists its limitations."""
+        """Return two files: one that fixes the observed losses, and one that also fixes all other risks."""
         caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
         everything, full = merge(self._risks), None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
@@ -129,7 +123,7 @@ class Explainer:
         return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
-        """Describe a fix and name the file with its steps, because changing only the values can do harm."""
+        """Describe a fix, and refer to the file with its procedure. Just editing the settings can be unsafe."""
         if not risk.fix:
             return ""
         stem = _TRIED if risk.fix.keys() <= tried.keys() else _ALL
@@ -225,7 +219,6 @@ def _lost(run: RunSummary) -> str:
 
 
 def _caveat(before: RunSummary, after: RunSummary | None) -> str:
-    """Return a warning if a test case lost writes or had too few copies, unless it passed with the fix."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault} still loses writes with the fix ({_lost(after)})."
     if (before.lost or _lacks_copies(before)) and not (
@@ -236,7 +229,7 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
 
 
 def _trial(before: RunSummary, after: RunSummary) -> str:
-    """Describe the effect and the cost of a fix. Only a run that passed counts as evidence that the fix helps."""
+    """Describe the effect and the cost of a fix, by comparing the runs without it and with it."""
     if not after.applies and not after.lost:
         return f"with the fix, this scenario does not apply: {after.skipped}"
     if after.lost is None or (not after.lost and after.verdict is not Verdict.PASSED):
@@ -260,15 +253,15 @@ _WIDTH = 100
 
 
 def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
-    """Return the cluster with the fix applied and its mode updated. Raises ScenarioError if it could not run."""
+    """Return the scenario with the fix applied and its mode recomputed. Raises ScenarioError if it is invalid."""
     changes = [overrides.of_value("the fix", f"settings.{path}", value) for path, value in fix.items()]
     return scenario_file.change(cluster, changes, mode=False)
 
 
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
-    """Yield each risk, together with the risks that appear once it is fixed. The yielded fix covers all of them.
+    """Yield each risk with the further risks that fixing it reveals. Its `fix` is extended to cover those too.
 
-    A fix is omitted if the cluster could not run with it, such as a synchronous replica in a one-node cluster.
+    If a fix is impossible, such as a synchronous replica in a one-node cluster, the risk's `fix` is empty.
     """
     risks = list(_system(cluster).risks())
     for risk in risks:
@@ -301,7 +294,7 @@ def describe(fix: Fix) -> str:
 
 
 def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
-    """Return a configuration file with the fix. Its comments list the `caveats`, the steps and their effects."""
+    """Return a configuration file with the fix. Its comments list the `caveats` and the procedure to apply it."""
     procedure = _system(cluster).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
     comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")

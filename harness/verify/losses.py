@@ -49,9 +49,9 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
 
 
 def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
-    """Yield the parts of the headline. Each fault scenario counts once, and passes only if all its test cases do.
+    """Yield the phrases of the one-line summary. A fault scenario counts as passed if all its test cases passed.
 
-    The baseline run and test cases that are not in `planned` never count as passes, but their problems are listed.
+    Runs without faults and test cases that are not in `planned` are not counted, but their problems are reported.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
@@ -82,7 +82,7 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
 
 
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
-    """Return the headline for a user's configuration. `planned` contains its runs of fault scenarios."""
+    """Return the one-line summary for `acked verify --config`. `planned` contains the runs of fault scenarios."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
     tested = (
         f"{run.system} {run.version}"
@@ -96,7 +96,7 @@ def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult])
 
 
 def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
-    """Yield what the probes among these runs have measured. Each title ends with the `suffix`."""
+    """Yield the result of each probe, a run that measures which copies exist when a write is acknowledged."""
     several = len({run.backend for run in runs}) > 1
     for run in runs:
         if run.measurement:
@@ -131,9 +131,9 @@ def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
 
 
 def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult], *, counted: bool) -> str:
-    """List the fault scenarios by outcome. With `counted`, only count them, each under its most severe outcome.
+    """List the fault scenarios by outcome. If `counted` is true, give the number for each outcome instead.
 
-    A scenario counts as losing no writes only if all its test cases passed and were checked for lost writes.
+    A scenario is reported as losing no writes only if all its test cases passed and were checked for lost writes.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     inapplicable = [

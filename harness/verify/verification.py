@@ -49,9 +49,10 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
 
 
 class Verification(ListedRuns[VerifyRun]):
-    """The suite that runs a plan, with the user's `changes` applied to each run. Raises UsageError or PluginError.
+    """Supplies the runs for a plan, with the user's `changes` applied. Raises UsageError or PluginError.
 
-    If the changes include a server configuration, the scenarios that lose writes run again with the proposed fix.
+    If `changes` includes a server configuration, Acked proposes a fix for any lost writes, and then repeats the
+    affected scenarios with that fix.
     """
 
     def __init__(self, plan: Plan, changes: Sequence[Override] = ()) -> None:
@@ -165,14 +166,14 @@ class Verification(ListedRuns[VerifyRun]):
             fixed := explainer.apply_fix(explainer.fix([self._ended[each.name] for each in test_cases]))
         ):
             for test_case in (each for each in self.runs if each in test_cases or each.fault == PROBE):
-                # A fix may remove a timeout. The fault must keep its length, or the run could pass without
-                # the fix.
+                # A fix may remove a timeout, which would shorten the fault. Keep the original duration, so that
+                # a pass is due to the fix and not to a shorter fault.
                 column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
 
     def _row(self, mode: Mode, columns: Sequence[MatrixColumn]) -> Iterator[VerifyRun]:
-        """Yield the test cases of a mode. An unsupported mode has none, unless the user asked for it."""
+        """Yield the test cases of a mode. An unsupported mode is omitted, unless the user selected it."""
         plan = self._plan
         blank = Scenario(
             name=mode,
@@ -197,7 +198,7 @@ class Verification(ListedRuns[VerifyRun]):
             elif why := matrix.lacks(row.scenario, column):
                 self._not_applicable[column.name] = why
             else:
-                # A single fault has a fixed length, so it would not outlast longer timeouts.
+                # Only fault scenarios scale with the timeouts. A single fault might end before a failover.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(
@@ -216,7 +217,7 @@ class Verification(ListedRuns[VerifyRun]):
         return timeouts.change(cluster, longer)
 
     def _apply_changes(self, run: VerifyRun) -> VerifyRun:
-        """Apply the user's changes. A run that the system refuses is skipped."""
+        """Apply the user's changes. If they make the scenario invalid, mark the run as skipped."""
         try:
             return replace(run, scenario=scenario_file.change(run.scenario, self._changes))
         except ScenarioError as error:
@@ -254,7 +255,6 @@ def _scenario_file_runs(plan: Plan) -> Iterator[VerifyRun]:
 
 
 def _examples(plan: Plan) -> Iterator[VerifyRun]:
-    """Yield the example scenarios that the plan names, or with `full`, all examples of the chosen modes."""
     own = plugins.load(System, plan.system).examples
     if not plan.examples and not (plan.full and plan.by_default and own):
         return
@@ -269,7 +269,6 @@ def _examples(plan: Plan) -> Iterator[VerifyRun]:
 
 
 def _on_backend(backend: str, test_case: VerifyRun, plan: Plan) -> VerifyRun:
-    """Return the test case for one backend, with the expectation that the plan asks for."""
     name = test_case.name if len(plan.backends) == 1 else f"{test_case.name}-{backend}"
     expect = {"loss": "none"} if plan.expect_no_loss else test_case.scenario.expect
     scenario = replace(test_case.scenario, name=name, backend=backend, expect=expect)

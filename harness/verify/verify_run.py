@@ -1,4 +1,4 @@
-"""A run that `acked verify` plans, with its position in the matrix."""
+"""A run that `acked verify` plans, with its position in the matrix of replication modes and faults."""
 
 from msgspec.structs import replace
 
@@ -7,24 +7,24 @@ from harness.batch.suite import PlannedRun, Purpose
 
 
 class VerifyRun(PlannedRun, frozen=True, kw_only=True):
-    """A run of a verification. If its purpose is `AUXILIARY`, it repeats a test case with a suggested fix."""
+    """A planned run. If its `purpose` is `AUXILIARY`, it repeats a test case with a corrected configuration."""
 
     title: str = ""
-    """The name without the backend. The default is the name of the test case."""
+    """The name to display, without the backend suffix. If it is empty, the name of the test case is used."""
     fault: str | None = None
     """The fault scenario or the single fault that the run tests, or None for a run outside the matrix."""
     variant: str = ""
-    """The label of the fault's variant, if the matrix has several."""
+    """Distinguishes runs that inject the same fault in different ways, for example into different targets."""
     known_bad_for: str = ""
-    """The fault scenario that cannot pass on this backend unless this known-bad configuration loses writes."""
+    """If set, this run is expected to lose writes, to show that the named fault scenario can detect a loss."""
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
-        """Add the run's position in the matrix to its journal entry."""
+        """Add the run's position in the matrix to the record of its result."""
         run = replace(
             entry.summary, title=self.title or self.test_case, fault=self.fault, variant=self.variant
         )
         return replace(entry, known_bad_for=self.known_bad_for, summary=run)
 
     def announce(self) -> str:
-        """Return the progress line for a run that tests a fix. Such a run prints no line when it ends."""
+        """Return a line to print when the run starts, or "" unless the run tests a corrected configuration."""
         return f"trying the fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""

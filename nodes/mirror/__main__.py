@@ -55,9 +55,8 @@ def _serve(chosen: settings.Settings, name: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(0))
     threading.excepthook = lambda failure: _crash(failure.exc_value)
-    _, most = resource.getrlimit(
-        resource.RLIMIT_NOFILE
-    )  # each open file of the application needs a descriptor
+    # The mirror needs a descriptor for each file that the application has open.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     chosen.data.mkdir(0o700, parents=True, exist_ok=True)
     (WitnessServer(chosen) if name == chosen.witness else SideServer(chosen, name)).run()

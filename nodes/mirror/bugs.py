@@ -1,4 +1,4 @@
-"""The planted bugs of the file mirror. They run only with real processes, not in the simulator."""
+"""Deliberate bugs that Acked must detect. Each is a text replacement in the source of the file mirror."""
 
 from collections.abc import Mapping
 
@@ -66,4 +66,3 @@ _BUGS = (
 )
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for bug in _BUGS}
-"""All planted bugs of the mirror, by name."""

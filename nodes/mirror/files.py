@@ -62,7 +62,7 @@ def open_without_links(path: Path | str, flags: int, directory: int = _AT_FDCWD)
 
 
 class MirroredDirectory:
-    """The local copy of the files. All methods can raise OSError. A failed flush first calls `on_failed_flush`."""
+    """The local copy of the files. Methods raise OSError. If a flush fails, `on_failed_flush` is invoked first."""
 
     def __init__(self, root: Path, on_failed_flush: Callable[[], None]) -> None:
         self._root = os.open(root, os.O_DIRECTORY | os.O_NOFOLLOW)
@@ -137,15 +137,16 @@ class MirroredDirectory:
             self.flush(file, data_only=data_only)
 
     def flush_all(self) -> None:
-        """Flush all files and directories, by one flush of their file system."""
+        """Flush all files and directories with a single `syncfs`."""
         with self.opened("/") as root, self._watched():
             if _libc.syncfs(root):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
     def reload(self) -> dict[str, Entry]:
-        """Flush everything, empty the page cache, and return the entries. Reads then show what the disk holds.
+        """Flush all files, evict them from the page cache, and return `entries()`.
 
-        After a failed flush, Linux keeps the new content in the page cache, but never tries to write it again.
+        After a failed flush, Linux keeps the unwritten data in the page cache. Eviction ensures that later reads
+        return what is really on disk.
         """
         self.flush_all()
         entries = self.entries()
@@ -172,7 +173,7 @@ class MirroredDirectory:
         return found
 
     def blocks(self, path: str, first: int = 0) -> Iterator[bytes]:
-        """Yield the blocks of a file, from the block number `first` on."""
+        """Yield the blocks of a file, starting at block number `first`."""
         with open(path, "rb", opener=self.open) as file:
             file.seek(first * BLOCK)
             yield from iter(lambda: file.read(BLOCK), b"")
@@ -195,7 +196,7 @@ class MirroredDirectory:
 
 
 def _relative(path: str) -> str:
-    """Return a path relative to the mirrored directory, so that the length limit is the same on both sides."""
+    """Validate a path and make it relative, so that the length limit is the same on both servers."""
     if not path.startswith("/") or ".." in path.split("/"):
         raise PermissionError(errno.EPERM, "the path leaves the directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:

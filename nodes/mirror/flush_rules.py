@@ -1,10 +1,11 @@
 """Decides when the mirror's primary may let an application's flush return. This module does no I/O.
 
-The primary streams changes to its peer, and each change has a sequence number, called its *position*. After
-connecting, the primary first sends *repairs*, which resynchronize the peer's copy, and then a *marker*. The peer
-confirms the marker once it has flushed everything. Until then, its confirmations do not release any flush.
+The primary streams file changes to its peer (the secondary). Each message has a sequence number, called its
+*position*. After connecting, the primary sends *repairs* to resynchronize the peer's copy, and then a *marker*.
+The peer confirms the marker once it has flushed everything. Earlier confirmations do not let any flush return.
 
-A primary is *alone* (degraded) while it lets flushes return without waiting for the peer.
+A primary is *alone* while it lets flushes return without waiting for the peer. It must first record this at the
+*witness*, a third machine that arbitrates failover.
 """
 
 import enum
@@ -38,12 +39,12 @@ class Rules(NamedTuple):
 
     @property
     def takeover_s(self) -> float:
-        """How long the primary must be silent before a takeover. The margin lets it kill its application first."""
+        """The silence after which the peer may take over. It exceeds the lease, so the old primary stops first."""
         return 1.5 * self.lease_s
 
 
 class PrimaryTerm:
-    """One period (generation) in which a side is primary. It ends permanently when the lease expires."""
+    """One period in which a server is primary, like a Raft term. It ends permanently when the lease expires."""
 
     def __init__(self, rules: Rules, generation: int, *, asked_s: float) -> None:
         self.generation = generation
@@ -56,11 +57,11 @@ class PrimaryTerm:
         """Flushes up to this position no longer need to wait for the peer."""
         self._confirmed = -1
         self._goal: int | None = None
-        """The marker is due when the peer has confirmed this position. None until the repairs are sent."""
+        """The position that the peer must confirm before the marker is sent. None until all repairs are sent."""
         self._marker: int | None = None
 
     def is_active(self, now_s: float) -> bool:
-        """Return whether this side is still the primary."""
+        """Return whether this server is still the primary."""
         if now_s >= self._lease_s:
             self.end()
         return now_s < self._lease_s
@@ -86,9 +87,9 @@ class PrimaryTerm:
         return False
 
     def wants_to_be_alone(self, now_s: float) -> bool:
-        """Return whether a flush has waited too long.
+        """Return whether a flush has waited for the peer for so long that the primary should continue alone.
 
-        In `async`, a new primary's flushes wait until it has repaired its peer or recorded that the peer is stale.
+        In `async` mode, the limit is 0. Flushes wait only until a new primary is alone or its peer is in sync.
         """
         limit_s = 0.0 if self._rules.mode is MirrorMode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
@@ -106,24 +107,23 @@ class PrimaryTerm:
             self._copied = math.inf
 
     def repaired(self, position: int) -> None:
-        """Note that the last repair is in the stream."""
+        """Note that the last repair has been queued for sending."""
         self._goal = position
 
     @property
     def wants_marker(self) -> bool:
-        """Whether the peer has nearly caught up, so that flushes can wait for it again."""
+        """Whether to send the marker now, because the peer has nearly caught up."""
         if self._marker is not None or self._goal is None or self._confirmed < self._goal:
             return False
-        return not self.alone or all(
-            at > self._goal for at in self._waiting
-        )  # let older flushes return first
+        # Flushes that began while the primary was alone must return before the marker makes flushes wait again.
+        return not self.alone or all(at > self._goal for at in self._waiting)
 
     def mark(self, position: int) -> None:
-        """Note that the marker is in the stream."""
+        """Note that the marker has been queued for sending."""
         self.alone, self._marker = False, position
 
     def confirm(self, position: int) -> None:
-        """Note that the peer has all changes up to a position, as the mode demands."""
+        """Note that the peer has confirmed all changes up to `position`."""
         self._confirmed = max(self._confirmed, position)
         if self.in_sync:
             self._copied = math.inf if self._rules.mode is MirrorMode.ASYNC else self._confirmed

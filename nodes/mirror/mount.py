@@ -44,7 +44,7 @@ class FileCalls:
         self._primary = primary
 
     def init_with_config(self, connection: Any, config: object) -> None:
-        # Otherwise the kernel completes a direct write of libaio or io_uring without the flush for O_DSYNC.
+        # With async direct I/O, the kernel would not flush O_DSYNC writes that come from libaio or io_uring.
         connection.want &= ~_ASYNC_DIO
         self.ready.set()
 
@@ -128,7 +128,7 @@ class FileCalls:
         self._change("chown", path, uid, gid)
 
     def utimens(self, path: str, times: tuple[int, int]) -> None:
-        """Set a file's times on this side only."""
+        """Set a file's timestamps. They are not mirrored."""
         status, now_ns = self._directory().status(path), time.time_ns()
         accessed, modified = (
             {_UTIME_NOW: now_ns, _UTIME_OMIT: old}.get(new, new)

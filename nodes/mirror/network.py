@@ -1,4 +1,4 @@
-"""Authenticated, blocking TCP connections between the mirror's machines, framed as in `nodes.reference.wire`.
+"""Authenticated, blocking TCP connections between the machines of the file mirror.
 
 A connection begins with a handshake. The two ends exchange nonces, and then each proves with an HMAC that it knows
 the shared secret. The client sends its proof first, so an unauthenticated client receives nothing that it could
@@ -31,7 +31,7 @@ _HANDSHAKE_BYTES = 512
 
 
 def auth_proofs(secret: str, address: tuple[str, int], *nonces: object) -> list[str]:
-    """Return the HMACs of the client and of the server at `address`. They are valid only for these nonces."""
+    """Return the proofs (HMACs) that the client and the server must send. `address` is that of the server."""
     texts = (to_json([role, address, nonces]) for role in ("caller", "called"))
     return [hmac.digest(secret.encode(), text, "sha256").hex() for text in texts]
 
@@ -141,7 +141,7 @@ class Connection:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Release the socket. Only the thread that receives may call this."""
+        """Release the socket. Only the thread that calls `receive` may call this method."""
         self.shut_down()
         with self._sending:
             self._socket.close()
@@ -157,7 +157,7 @@ def serve(
 ) -> None:
     """Answer requests forever, with one thread per connection. If `secret` is None, clients are not authenticated.
 
-    When there are too many unauthenticated connections, those from the addresses in `machines` are closed last.
+    If there are too many unauthenticated connections, some are closed, preferably those not from `machines`.
     """
     listener = socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
     unauthenticated: dict[Connection, None] = {}

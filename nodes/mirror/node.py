@@ -1,4 +1,4 @@
-"""The state that the threads of one mirror server share, and the file in which that state is saved."""
+"""The state that the threads of one *side* share. A side is one of the two servers that mirror a directory."""
 
 import contextlib
 import fcntl
@@ -48,15 +48,15 @@ class MirrorNode:
         self.settings = settings
         self.log = LineLog()
         self.lock = threading.RLock()
-        """Protects `side` and its term."""
+        """Protects `side`, the failover state machine."""
         self.changed = threading.Condition(self.lock)
         """Notified when the role or the saved state changes."""
         self.role = threading.Lock()
-        """Held by the primary or secondary role while it uses the files."""
+        """Held while acting as primary or as secondary, so that only one role uses the files at a time."""
         self.position: int | None = None
-        """The stream position of the last change applied to the files, or None while they are being repaired."""
+        """The sequence number of the last change applied to the files, or None during resynchronization."""
         self.alone_s = time.monotonic()
-        """When a flush last returned with only one copy, or when the process started."""
+        """When a flush last returned without waiting for the other side. Initially, the process's start time."""
         self._file, self._boot = StateFile(settings.data), boot_token()
         files = self._file.directory / "files"
         if files.is_symlink():
@@ -73,14 +73,14 @@ class MirrorNode:
         return contextlib.closing(Connection.open(address, secret, silence_s, source=self.side.name))
 
     def receive_mark(self, mark: int) -> None:
-        """Pass the peer's mark (see `side`) to this side, and wake the thread that saves the state."""
+        """Process the other side's *mark*, a counter that detects outdated copies, and trigger a save."""
         with self.lock:
             self.side.receive_mark(mark, time.monotonic())
             if self.side.desired != self.side.durable:
                 self.changed.notify_all()
 
     def await_saved(self, is_active: Callable[[], bool]) -> None:
-        """Wait until the state is on disk. The caller holds `lock`. Raises OSError if the role ends first."""
+        """Wait until the state is on disk. The caller must hold `lock`. Raises OSError if the role ends."""
         self.changed.notify_all()
         while is_active():
             if self.side.durable == self.side.desired:
@@ -135,7 +135,7 @@ class StateFile:
         checked = open_without_links(directory, os.O_DIRECTORY)
         require_private(checked, directory)
         self.directory = Path(f"/proc/self/fd/{checked}")
-        """A path to the directory that was checked, which stays valid if the directory is renamed or replaced."""
+        """A path that refers to the opened directory even if that directory is later renamed or replaced."""
         self._file = open_without_links("state", os.O_RDWR | os.O_CREAT, checked)
         require_private(self._file, directory / "state")
         self._named = False

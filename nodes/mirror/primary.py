@@ -1,9 +1,8 @@
-"""The mirror's primary role: streams the application's changes to the peer, and blocks flushes until confirmed.
+"""The primary of the file mirror. It streams file changes to its peer, and blocks flushes until the peer confirms.
 
-After each connection, `Repairs` resynchronizes the peer's copy while the application keeps running. First, the
-names, sizes and owners of all files are made equal in one step, after which the peer can apply each new change.
-Then each block is compared with the hash that the peer computed at the start, and is sent if it differs. Changes
-made in the meantime reach both copies, so a block whose hash still matches is equal in both.
+Whenever the peer connects, it sends a hash of each of its blocks, and `Repairs` resynchronizes it while the
+application keeps running. First, the names, sizes and owners of all files are made equal, so that the peer can
+apply new changes. Then each block whose hash differs is sent. New changes reach both copies and need no repair.
 """
 
 import contextlib
@@ -42,24 +41,24 @@ class _Link:
 
 
 class MirrorPrimary:
-    """Acts as the primary for one term. After the term ends, every call of the application fails with EIO."""
+    """Acts as the primary until its lease is lost. After that, every file operation fails with EIO."""
 
     def __init__(self, node: MirrorNode, term: PrimaryTerm) -> None:
         self.directory = node.directory
         self._node, self._term, self._rules = node, term, node.settings.rules
         self._order = threading.Lock()
-        """Held from a change of the files until that change is in the stream."""
+        """Held while a change is applied and queued, so that both servers see changes in the same order."""
         self._filled, self._drained, self._confirmed = (threading.Condition(node.lock) for _ in range(3))
         self._link: _Link | None = None
         self._position = node.position = 0
 
     def is_active(self) -> bool:
-        """Return whether this side is still the primary."""
+        """Return whether this server is still the primary."""
         with self._node.lock:
             return self._term.is_active(time.monotonic())
 
     def require_active(self) -> None:
-        """Raise OSError unless this side is still the primary."""
+        """Raise OSError unless this server is still the primary."""
         if not self.is_active():
             raise OSError(errno.EIO, "this side is no longer the primary")
 
@@ -73,7 +72,7 @@ class MirrorPrimary:
             yield self._add_change
 
     def flush(self, path: str, file: int, *, data_only: bool) -> None:
-        """Flush an open file or directory on both sides at once, and wait as the mode demands. Raises OSError."""
+        """Flush a file on both servers, and wait for the peer if the mode requires it. Raises OSError."""
         node, term = self._node, self._term
         with self._order, node.lock:
             position = self._add({"op": "flush", "path": path, "data_only": data_only}, urgent=True)
@@ -90,15 +89,15 @@ class MirrorPrimary:
                 node.alone_s = time.monotonic()
 
     def keep_streaming(self) -> None:
-        """Send changes to the peer, until the term is over."""
+        """Send changes to the peer for as long as this server is the primary."""
         self._keep_connected("stream", self._stream)
 
     def keep_renewing(self) -> None:
-        """Renew the lease with the peer until the term ends, on a separate connection that data cannot delay."""
+        """Keep renewing the lease with the peer. This uses its own connection, so that data cannot delay it."""
         self._keep_connected("lease", self._renew)
 
     def close(self) -> None:
-        """End the term, and wait until none of its threads can change a file."""
+        """Step down, and wait until no thread of this primary can change a file."""
         with self._node.lock:
             self._term.end()
             self._break(self._link)
@@ -130,7 +129,7 @@ class MirrorPrimary:
         """Read the peer's file list, block hashes and confirmations until the connection breaks."""
         node = self._node
         with node.lock:
-            self.require_active()  # do not send a mark that belongs to a later term
+            self.require_active()  # After this primary has stepped down, the state below may be its successor's.
             request = {"op": "stream", "record": node.side.desired.acted, "mark": node.side.saved_mark}
         if "ahead" in (answer := connection.ask(request | {"rules": self._rules})):
             node.receive_mark(answer["ahead"])
@@ -190,7 +189,7 @@ class MirrorPrimary:
                     self._add({"op": "begin", "position": self._position + 1})
                     self._add_repairs(link, repairs.first)
             while self._link is link:
-                with lock:  # leave room for the application
+                with lock:  # Leave half of the queue for the application's changes.
                     self._drained.wait_for(lambda: len(link.queue) < QUEUE_BYTES // 2)
                 with self._order:
                     if repairs.done:
@@ -216,7 +215,7 @@ class MirrorPrimary:
             self._add({"op": "change", "change": change[:3]}, change.data)
 
     def _add(self, message: Message, data: bytes = b"", *, urgent: bool = False) -> int:
-        """Assign the next position to a message, and queue it if the peer is ready. The caller holds the lock."""
+        """Number a message, and queue it if the peer is ready. The caller must hold `MirrorNode.lock`."""
         self._position = self._node.position = self._position + 1
         if (link := self._link) and link.repairs:
             link.queue += frame(message, data)
@@ -226,7 +225,7 @@ class MirrorPrimary:
         return self._position
 
     def _await_room(self) -> None:
-        """Wait while the queue is full. If the primary may continue alone, disconnect a stalled peer."""
+        """Wait while the queue is full. If the peer is not required, disconnect it after a timeout."""
         needs_peer = self._rules.mode is not MirrorMode.ASYNC and self._rules.alone_after_s is None
         limit_s = None if needs_peer else self._rules.takeover_s
         if (link := self._link) and not self._drained.wait_for(
@@ -282,7 +281,7 @@ class Repairs:
         return not self._pending
 
     def step(self) -> list[Change]:
-        """Compare some blocks, and return the writes of those that differ."""
+        """Compare the next few blocks, and return a write for each block that differs."""
         path, file = next(iter(self._pending.items()))
         writes = []
         for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
@@ -296,7 +295,7 @@ class Repairs:
         return writes
 
     def follow(self, change: Change) -> None:
-        """Note a change of the application, which may move or remove a file that is not yet compared."""
+        """Note a change made by the application, which may rename or remove a file that is not yet compared."""
         if change.call == "unlink":
             self._pending.pop(change.path, None)
         elif change.call == "rename" and change.arguments != (change.path,):

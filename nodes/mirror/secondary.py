@@ -1,8 +1,10 @@
 """The mirror's secondary role: applies the primary's changes and flushes in order.
 
 A change is applied only after all earlier flushes have completed. The copy is therefore always in a state that a
-power cut could have left on the primary's disk. The exception is resynchronization: from the first repair until
-the marker (see `flush_rules`), the copy is recorded as inconsistent.
+power cut could have left on the primary's disk. The exception is resynchronization, during which the copy is
+recorded as inconsistent. The primary ends a resynchronization by sending a *marker*.
+
+Each heartbeat carries a *mark*, a counter that detects outdated copies. Saving a mark costs one extra flush.
 """
 
 import contextlib
@@ -30,7 +32,7 @@ class Secondary:
         self._position = self._confirmed = -1
         self._repairing = False
         self._heard_s = self._busy_s = 0.0
-        """When the last mark (see `side`) was accepted, and until when marks are ignored in favor of flushes."""
+        """When the last mark was accepted, and the time until which new marks are ignored."""
 
     def follow(self) -> NoReturn:
         """Send the file list and block hashes, and apply the stream until one of `network.BROKEN` is raised."""
@@ -64,7 +66,7 @@ class Secondary:
         self._connection.send(frame({"op": "surveyed"}))
 
     def _hashes(self, path: str) -> Iterator[bytes]:
-        """Yield the hashes of a file. A file that the disk cannot read is removed, so the next stream sends it."""
+        """Yield a file's block hashes. An unreadable file is deleted, so that the primary sends it again."""
         try:
             yield from map(block_hash, self._node.directory.blocks(path))
         except OSError as error:
@@ -97,7 +99,7 @@ class Secondary:
             case "repaired":
                 self._confirm()
             case "marker":
-                node.directory.flush_all()  # an equal hash may have come from the page cache
+                node.directory.flush_all()  # Blocks that needed no repair may still be only in the page cache.
                 with node.lock:
                     self._require_active()
                     node.side.end_repairs()
@@ -105,7 +107,7 @@ class Secondary:
                 self._confirm()
 
     def _flush(self, message: Message) -> None:
-        """Perform a flush. While flushes keep a slow disk busy, saving marks may use only a tenth of its time."""
+        """Perform a flush. Then ignore marks briefly, because saving them would delay the next flushes."""
         began_s = time.monotonic()
         self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()

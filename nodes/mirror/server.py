@@ -1,7 +1,7 @@
-"""The server processes of the file mirror: one for each side and one for the witness.
+"""The server processes of the file mirror: two *sides*, which store the files, and a *witness* for failover.
 
-This module contains the sockets, the clock and the threads, while the decisions are made in `side`. It also runs
-the application while a side is primary, and kills all of the application's processes when the term ends.
+This module contains the sockets, the clock and the threads. The decisions are made in `side.py`. The application
+runs only during a *term*, the period in which a side is primary. Its processes are killed when the term ends.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ FORCE_S = 5.0
 
 
 class WitnessServer:
-    """Answers the sides' requests. A changed record is flushed before the reply is sent."""
+    """Answers the sides' requests. The witness's record of who is primary is flushed before each reply."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._file = settings, StateFile(settings.data)
@@ -35,7 +35,7 @@ class WitnessServer:
         try:
             record = record_of(self._file.read())
         except (TypeError, ValueError):
-            record = None  # the sides restore it
+            record = None  # The record is damaged, and will be recovered from the two sides.
         self._witness = Witness(
             record, nonce=secrets.token_hex(8), takeover_s=settings.rules.takeover_s, now_s=time.monotonic()
         )
@@ -64,7 +64,7 @@ class WitnessServer:
 
 
 class SideServer:
-    """Runs one side: as primary while it has a term, and as secondary while it receives a stream."""
+    """Runs one side, as primary or as secondary."""
 
     def __init__(self, settings: Settings, name: str) -> None:
         self._node = node = MirrorNode(settings, name)
@@ -94,7 +94,7 @@ class SideServer:
                         keep_running(node, primary, lambda: mount.is_mounted(point))
 
     def _prepare(self, term: PrimaryTerm, primary: MirrorPrimary) -> bool:
-        """Flush what the application will read. Return whether this side is still the primary."""
+        """Flush all files before the application starts. Return whether this side is still the primary."""
         node = self._node
         try:
             node.directory.reload()
@@ -224,7 +224,7 @@ CONFINED = (
 )
 """A command prefix that runs a program in a new PID namespace, whose processes are killed when the mirror exits.
 
-Process 1 is a shell, because the application would lose its parent-death signal when it changes its user.
+A shell runs as PID 1. The application cannot, because changing its user ID would clear its parent-death signal.
 """
 
 _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'
@@ -232,10 +232,9 @@ _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd 
 
 
 def keep_running(node: MirrorNode, primary: MirrorPrimary, is_mounted: Callable[[], bool]) -> None:
-    """Start the application in the mount, and again whenever it exits. Kill it when the term is over.
+    """Run the application in the mounted directory, and restart it whenever it exits. Kill it when the term ends.
 
-    The application is never started in an unmounted directory. The mirror's own process must never access the
-    mount, because it would deadlock on its own FUSE request.
+    The mirror's own process must never access the mount, because it would deadlock on its own FUSE request.
     """
     settings, pause_s = node.settings, node.settings.rules.heartbeat_s / 2
     argv = (*CONFINED, "sh", "-c", _IF_MOUNTED, str(settings.mount), *settings.application)

@@ -20,7 +20,7 @@ _PLACEHOLDER = "replace this by a long random text"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The configuration of a mirror. Machines are identified by their IP addresses."""
+    """The configuration of a mirror. `sides` (the file servers) and `witness` (the arbiter) are IP addresses."""
 
     sides: tuple[str, ...]
     witness: str

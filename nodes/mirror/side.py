@@ -1,14 +1,15 @@
-"""The failover logic of the file mirror: the state machines of a side and of the witness. This module does no I/O.
+"""The failover logic of the file mirror, as state machines without I/O.
 
-The witness stores one record, which names the primary and states whether the other side may take over. A side
-updates the record by compare-and-set *before* it takes over or continues alone, so at most one of the two happens.
+Two servers, called *sides*, store the files. A third, the *witness*, stores one record, which names the primary
+and states whether the other side (its *peer*) may take over. A side must update the record by compare-and-set
+before it takes over or continues *alone* (without waiting for its peer), so at most one of these happens.
 
 There are never two primaries. A primary holds a lease, which either the witness or its peer can renew. The peer
 takes over only when neither it nor the witness has heard from the primary for longer than a lease.
 
 A counter, called the *mark*, prevents an old copy from overwriting a newer one. The sides increment it in turns:
-each saves its peer's mark plus one, and sends that number only after it is on disk. A crash therefore leaves a
-side at most one behind. A larger gap shows that the side was restored from a snapshot.
+each saves its peer's mark plus one, and sends that number only after it is on disk. After a crash, a side's mark
+is therefore at most one behind its peer's. A larger gap shows that the side was restored from a snapshot.
 
 The caller of `Side` supplies the time and the witness's replies. Whenever `Side.desired` changes, the caller
 writes it to disk and then calls `Side.saved`.
@@ -40,7 +41,7 @@ class WitnessRequest(NamedTuple):
     leads: bool
     """Whether the side is primary. If so, the request renews its lease."""
     acted: WitnessRecord | None
-    """The last record on which the side has acted."""
+    """The last record that the side has adopted, as primary or as secondary."""
     nonce: str
     """The nonce from the witness's last reply."""
     expected: WitnessRecord | None
@@ -67,7 +68,7 @@ class Witness:
         self.record = record
         self._nonce = nonce
         self._takeover_s = takeover_s
-        self._renewed_s = now_s  # an earlier process may just have renewed a lease
+        self._renewed_s = now_s  # The witness may have renewed a lease just before it restarted.
         self._acted: dict[str, WitnessRecord] = {}
 
     def answer(self, request: WitnessRequest, now_s: float) -> WitnessReply:
@@ -87,7 +88,7 @@ class Witness:
         return self.record.primary == request.side or now_s >= self._renewed_s + self._takeover_s
 
     def _restore(self, request: WitnessRequest) -> None:
-        """Recover a lost record from both sides. One side alone may have missed what the other did."""
+        """Recover a lost record by taking the newer of the two sides' records. Either one may be outdated."""
         if request.acted is not None:
             self._acted[request.side] = request.acted
         if len(self._acted) == 2:
@@ -98,7 +99,7 @@ MARK_S = 1.0
 """The minimum interval at which a primary increments its mark."""
 
 _MARKS_PER_GENERATION = 1 << 32
-"""A forced side sets its mark to its generation times this number, which exceeds any mark of its peer."""
+"""A side that is promoted by `force` multiplies its generation by this number, to get a mark above its peer's."""
 
 
 class CopyState(enum.StrEnum):
@@ -113,11 +114,11 @@ class CopyState(enum.StrEnum):
     BLANK = "blank"
     """This side has never had a complete copy."""
     INCONSISTENT = "inconsistent"
-    """Repairs are in progress, or a flush has failed. The application must not run on this copy."""
+    """Resynchronization is in progress, or a flush has failed. The application must not run on this copy."""
 
 
 class SavedState(NamedTuple):
-    """The state that a side saves. A `volatile` side confirms from memory, so a power cut makes it stale."""
+    """The state that a side saves. `volatile` is true if the side confirms changes before they are on disk."""
 
     copy: CopyState = CopyState.BLANK
     acted: WitnessRecord | None = None
@@ -125,7 +126,7 @@ class SavedState(NamedTuple):
     mark: int = 0
 
     def after_power_cut(self) -> "SavedState":
-        """Return what this state means once the page cache is lost."""
+        """Return the state that applies after the page cache has been lost."""
         return self._replace(copy=CopyState.STALE) if self.volatile and self.copy is CopyState.WHOLE else self
 
 
@@ -141,7 +142,7 @@ class State(enum.StrEnum):
 
 @dataclass(eq=False)
 class Stream:
-    """A replication connection from a primary. `marked` is true once this side has flushed all repairs."""
+    """A replication connection from a primary. `marked` is true once resynchronization has completed."""
 
     generation: int
     marked: bool = False
@@ -153,10 +154,10 @@ class Side:
     def __init__(self, name: str, rules: Rules, saved: SavedState, now_s: float) -> None:
         self.name = name
         self.desired = saved
-        self.durable: SavedState | None = None  # the state may have come from the page cache
+        self.durable: SavedState | None = None  # The loaded state may not have been flushed yet.
         self.stream: Stream | None = None
         self.attempts = 0
-        """The number of streams that this side has accepted since the last marker."""
+        """The number of streams that this side has accepted since it last completed a resynchronization."""
         self.saved_mark = 0
         """The last mark that is on disk, and that this side may therefore send."""
         self.forced = self._may_erase = False
@@ -164,9 +165,8 @@ class Side:
         self._rules = rules
         self._term: PrimaryTerm | None = None
         self._reply = WitnessReply(None, "")
-        self._peer_lease_until_s = (
-            now_s + rules.takeover_s
-        )  # an earlier process may just have renewed a lease
+        # This side may have renewed its peer's lease just before it restarted.
+        self._peer_lease_until_s = now_s + rules.takeover_s
         self._alone: WitnessRecord | None = None
         """The record that allows this primary to continue alone. It takes effect once it is saved."""
 
@@ -175,7 +175,7 @@ class Side:
         return self._term if self._term and self._term.is_active(now_s) else None
 
     def request(self, now_s: float) -> WitnessRequest:
-        """Return the next request for the witness. Only the latest request's reply may go to `handle_reply`."""
+        """Return the next request for the witness. The caller must then discard replies to earlier requests."""
         known, term = self._reply.record, self.term(now_s)
         proposal = None
         if term is None and self._may_lead(known, now_s):
@@ -216,7 +216,7 @@ class Side:
                 False,
                 None,
             )
-        elif self.refusal():  # the side did not know of the record when it was forced
+        elif self.refusal():  # The reply revealed a reason to refuse a pending `force`.
             self.forced = False
 
     def force(self, now_s: float, *, erase_peer: bool = False) -> None:
@@ -232,7 +232,7 @@ class Side:
         return f"its copy is {self.desired.copy}" if self.desired.copy is CopyState.INCONSISTENT else None
 
     def is_ahead_of(self, mark: int) -> bool:
-        """Return whether a peer with this mark has an old copy. This side must not follow it."""
+        """Return whether a peer with this mark has an old copy, from which this side must not replicate."""
         return self.desired.mark > mark + 1
 
     def receive_mark(self, mark: int, now_s: float) -> None:
@@ -253,7 +253,7 @@ class Side:
             self._alone = None
 
     def flushed_for(self, term: PrimaryTerm, now_s: float) -> None:
-        """Note that a new primary has flushed all its files. It may serve once that is saved."""
+        """Note that a new primary has flushed all its files. It may serve once the resulting state is saved."""
         if term.is_active(now_s):
             self.desired = self.desired._replace(copy=CopyState.WHOLE, volatile=False)
 
@@ -288,7 +288,7 @@ class Side:
         self.desired = self.desired._replace(copy=CopyState.INCONSISTENT)
 
     def end_repairs(self) -> None:
-        """Note that all files are flushed up to the marker, which may be confirmed once this state is saved."""
+        """Note that resynchronization is complete and flushed. Confirm this only after the state is saved."""
         assert self.stream is not None, "the marker came in a stream"
         self.stream.marked, self.attempts = True, 0
         self.desired = self.desired._replace(
@@ -296,7 +296,7 @@ class Side:
         )
 
     def takeover_obstacle(self, record: WitnessRecord | None) -> str | None:
-        """Return why this side may lack an acknowledged flush, according to a record, or None."""
+        """Return the reason why this side may lack acknowledged data and must not take over, or None."""
         if self.desired.copy is not CopyState.WHOLE:
             return f"its copy is {self.desired.copy}"
         if record is None:

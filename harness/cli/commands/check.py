@@ -1,8 +1,8 @@
 """Check a recorded run again, or rewrite the reports of a batch.
 
 For a run, this command analyzes the recording again, rewrites the reports and exits with the new verdict. It warns
-if the new result differs from the recorded result. For a batch, it rewrites the reports from batch.json and exits
-with the batch's verdict. It never changes results.json, batch.json or the history.
+if the new result differs from the recorded result. For a batch of runs, it rewrites the reports from batch.json
+and exits with the batch's verdict. It never changes results.json, batch.json or the history.
 """
 
 import os
@@ -81,9 +81,9 @@ def command(
         result = run_analysis.with_checks(result, [check])
     difference = _compare_with_recorded(result, run.directory)
     result = _with_warning(result, difference)
-    if difference and not run.has_history:  # The existing reports could not be regenerated.
+    if difference and not run.has_history:  # Keep the old reports, which could not be recreated.
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
-    elif any(check.checker == run_analysis.READING for check in result.checks):  # The page loads the history.
+    elif any(check.checker == run_analysis.READING for check in result.checks):
         result = _with_warning(
             result, "the reports were not rewritten, because the run does not fit in memory"
         )
@@ -122,7 +122,7 @@ def _with_warning(result: RunResult, warning: str | None) -> RunResult:
 
 
 def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
-    """Return a warning unless the run recorded the same verdict, headline and outcome of each check."""
+    """Return a warning if the recorded result is missing, unreadable or different from `result`."""
     start = "this result comes from `acked check`"
     if not (directory / RESULTS_FILE).exists():
         return f"{start}; the run itself recorded no result"

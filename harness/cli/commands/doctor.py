@@ -79,7 +79,6 @@ def examine(results: Path) -> Iterator[Check]:
 
 
 def _systems() -> Iterator[Check]:
-    """Yield a check for each installed system, with the paths of its servers or the commands to install them."""
     for name in plugins.installed("acked.systems"):
         parts: list[Check] = list(plugins.import_builtin("find-servers")(name))
         try:
@@ -92,7 +91,7 @@ def _systems() -> Iterator[Check]:
 
 
 def _trial(results: Path) -> Iterator[Check]:
-    """Test the local backend as `acked verify` does before its first test case, and measure the disk."""
+    """Test whether the local backend works on this host, and measure the disk's flush rate and free space."""
     local = plugins.make(Backend, scenario.DEFAULT_BACKEND)
     try:
         local.refuse_directory(results)
@@ -116,7 +115,6 @@ def _check(what: str, ok: bool, detail: str, advice: str) -> Check:
 
 
 def _flushes_per_second(directory: Path) -> float:
-    """Measure how often the directory's disk can write and flush 4 KiB."""
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
         began, flushes = time.monotonic(), 0
         while (elapsed_s := time.monotonic() - began) < _MEASURE_S:

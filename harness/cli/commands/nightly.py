@@ -1,10 +1,9 @@
 """Run a plan of scenarios within a time budget, and report changes since the last nightly run.
 
-If a nightly run was killed or interrupted, repeat the command to resume it. The command also writes index.html in
-the results directory. That page has a row for each test case and a column for each nightly run.
+PLAN is a YAML file that lists the test cases. If a nightly run was killed or interrupted, repeat the command to
+resume it. The file index.html in the results directory shows the outcome of each test case in each nightly run.
 
---system and --backend replace the systems and backends of every entry in the plan. --set applies to every test
-case.
+--system and --backend replace the systems and backends of every entry in the plan. --set applies to all entries.
 """
 
 from collections.abc import Sequence
@@ -76,7 +75,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
                 f"--resume {batch.resume}: not a nightly run; to begin one there, use --results and --name"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
-    for each in sorted(root.glob("*")):  # skipping an old nightly run would hide its failing seeds
+    for each in sorted(root.glob("*")):  # Ignoring results in an old format would hide their failures.
         run_directory.refuse_old_format(each)
     with batch_directory.lock(root) as mine:
         if not mine:
@@ -101,7 +100,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
 
 
 def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
-    """Read the plan. If `runs` is true, also start a server once for each configuration to read its settings."""
+    """Read the plan. If `runs` is true, start a server with each configuration to read its effective settings."""
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
@@ -146,7 +145,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
-        # This page remains if the process is killed. It does not link to runs, because they may be pruned.
+        # Write the history page now, in case this process is killed. Omit links, because runs may get pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
@@ -168,7 +167,6 @@ def _run(
 
 
 def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | None:
-    """Write the history page. If that fails, print and return the error message."""
     nightly_runs = history_cache.recall_all(root, plan)
     return steps.try_saving(lambda: history_page.write(root, plan.name, nightly_runs, link_runs=link_runs))
 
@@ -187,7 +185,7 @@ def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[Night
 
 
 def _provision(suite: NightlySuite) -> None:
-    """Create the shared machines. If that fails, the nightly run continues, so that its report shows the error."""
+    """Create the machines that the runs share. A failure is not fatal, so that a report is still written."""
     try:
         steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:

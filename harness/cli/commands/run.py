@@ -1,8 +1,8 @@
 """Run scenarios and check the results.
 
-A SCENARIO is a file, the directory of a recorded run, or the name of an example scenario or a known issue (see
-`acked list scenarios`). A simulated run is exactly reproducible. On real machines the timing varies, so use
---times to see how often a violation recurs.
+A SCENARIO is a file, the directory of a recorded run, or a name from `acked list scenarios` (an example scenario
+or a known issue). A simulated run is exactly reproducible. On real machines the timing varies, so use --times to
+see how often a violation recurs.
 """
 
 import re
@@ -113,7 +113,7 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
-    # The `setup` of a system that cannot be simulated would still act on this host.
+    # Even on the simulator backend, a system that has no simulated program would run its `setup` on this host.
     real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
         raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")

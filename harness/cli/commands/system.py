@@ -27,7 +27,7 @@ from harness.verify import conformance
 _VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
 _MODES = ("quorum", "semi_sync", "semi_sync_memory", "sync", "hybrid", "async")
-"""The modes to try, in order. The first ones allow the most steps, because writes wait for some replicas."""
+"""The modes to try, in order. Modes in which writes wait for replicas come first, because more can be tested."""
 
 command = click.Group(help=__doc__)
 
@@ -134,7 +134,7 @@ def check(
 
 
 def _first_accepted(modes: Sequence[str], changes: Sequence[overrides.Override]) -> tuple[Scenario, System]:
-    """Build the system in the first of `modes` that it supports, with three nodes if possible, or else fewer."""
+    """Build the system with three nodes (or fewer if necessary), in the first of `modes` that it accepts."""
     refusals = []
     for nodes, mode in itertools.product((3, 2, 1), modes):
         chosen = [overrides.of_option("--mode", "mode", mode), *changes]

@@ -1,7 +1,7 @@
 """Builds the data for the timeline on a run's page (the template `timeline.html`).
 
-If the nodes recorded events, their roles and lag are derived from those events. Events are more precise than
-periodic status samples, and are also available in simulations.
+Some systems record *node events*, such as "elected" or "stored entry 7". If these are available, roles and
+replication lag are derived from them, because they are more precise than periodic status samples.
 """
 
 import base64
@@ -54,25 +54,25 @@ class Timeline(Struct, frozen=True, kw_only=True):
     singles: int
     """The number of operations that the page describes individually."""
     details: str
-    """The tracks and the individual operations, as JSON that is compressed with zlib and encoded in Base64."""
+    """The lanes (`tracks`) and the individually described operations, as zlib-compressed JSON in Base64."""
     counts: str
     """The counts of the remaining operations, compressed and encoded in the same way."""
 
     @property
     def looks(self) -> set[str]:
-        """The CSS classes that occur in the rows, for the legend."""
+        """The CSS classes that occur in the lanes. The legend lists only these."""
         return {look for _, each in self.entries for look in each.look.split()}
 
     @property
     def entries(self) -> list[tuple[Track, TrackSpan]]:
-        """All periods and moments on the axis, by time."""
+        """All spans that end within the visible time range, each with its lane, sorted by start time."""
         found = [(track, each) for track in self.tracks for each in (*track.moments, *track.periods)]
         inside = (entry for entry in found if entry[1].until_ns >= self.axis.start_ns)
         return sorted(inside, key=lambda entry: entry[1].from_ns)
 
 
 def of_run(recording: Recording, result: RunResult, system: System | None) -> Timeline | None:
-    """Return the timeline of a run, or None if there is nothing to draw. Node events require `system`."""
+    """Return the timeline of a run, or None if it is empty. If `system` is None, node events are ignored."""
     history, state = recording.history, recording.state
     axis = _axis(history, result.injections, result.causes, state.started_ns if state else None)
     if axis is None:
@@ -101,7 +101,6 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
 def _axis(
     history: History, injections: Sequence[Injection], causes: Sequence[RootCause], started_ns: int | None
 ) -> TimeAxis | None:
-    """Return the period from the start of the clients to the last event, or None if there is nothing to draw."""
     if not len(history):
         return None
     times_ns = [
@@ -182,7 +181,7 @@ def _timeline(
 
 
 def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
-    """Return a track with the numbered steps of the first cause, and one marker for each other cause."""
+    """Return a lane with numbered pins that explain the first violation, and one pin for each other violation."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
         timed = [
@@ -241,13 +240,13 @@ class _Logs:
         self.states: dict[str, tuple[Role, int, bool]] = {}
         self._ends = dict.fromkeys(holders, 0)
         self._applied: dict[str, int] = {}
-        """The applied offset of each node that reports one. Other nodes are assumed to apply what they store."""
+        """The last applied offset of each node. A node that reports none is assumed to apply entries at once."""
         self._epoch = self._inherited = 0
         self._written: list[tuple[int, int]] = []
-        """Offsets of the newest primary's log, each with the time at which a node first had it."""
+        """(offset, time) pairs that record when an offset of the newest primary's log first reached any node."""
 
     def apply(self, event: events.NodeEvent) -> bool:
-        """Take an event into account, and return whether it changed the node's state."""
+        """Process an event, and return whether it changed the node's role, epoch or degraded flag."""
         follower = Role.REPLICA if event.node in self._ends else Role.WITNESS
         before = self.states.get(event.node)
         role, epoch, degraded = before or (follower, 0, False)

@@ -1,7 +1,8 @@
 """Builds the node and fault lanes at the top of the timeline, and the lines of the replica lag chart.
 
 A node's lane shows its role over time, and whether it is down, isolated, lagging or deleting log entries. A
-fault's lane shows when the fault was active.
+fault's lane shows when the fault was active. The input includes *node events*, which some systems record
+themselves, such as "elected" or "truncated the log".
 """
 
 from bisect import bisect_left, bisect_right
@@ -21,7 +22,7 @@ from harness.report import summary_text
 from harness.text import escape_invisible, plural
 
 MOST_KINDS = 8
-"""This many of the most frequent fault types get their own lanes. The rest share the lane "other"."""
+"""The maximum number of fault types that get their own lanes. Rarer types share the lane "other"."""
 
 MOST_ROWS_OF_A_KIND = 3
 
@@ -118,7 +119,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
-    # A node learns the new epoch soon after it deletes entries. That change must not end the deletion's label.
+    # A "deleted" label lasts until the node's next change. Ignore the change of epoch that follows every deletion.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
     changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (
@@ -165,14 +166,13 @@ def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackS
 def _fault_periods(
     node: str, nodes: Sequence[str], injections: Sequence[Injection], end_ns: int
 ) -> Iterator[TrackSpan]:
-    """Yield the periods in which a confirmed fault kept the node down or isolated."""
+    """Yield the periods in which the node was down or isolated by a fault that is known to have taken effect."""
     for injection in injections:
         if not injection.injection_proven:
             continue
         period = injection.from_ns, injection.healing_ns or injection.until_ns or end_ns
-        if node in injection.targets and injection.has_effect(
-            Effect.SHUT_DOWN
-        ):  # It may serve until it exits.
+        if node in injection.targets and injection.has_effect(Effect.SHUT_DOWN):
+            # During a clean shutdown, the node may serve requests until its process exits.
             yield TrackSpan(injection.injected_ns or period[0], period[1], DOWN, "shut down")
         elif node in injection.targets and injection.has_effect(Effect.KILLED):
             yield TrackSpan(*period, DOWN, f"down ({injection.fault})")
@@ -196,7 +196,6 @@ def _partition_label(node: str, nodes: Sequence[str], injection: Injection) -> s
 
 
 def _until_restart(period: TrackSpan, starts_ns: Sequence[int], end_ns: int) -> TrackSpan:
-    """Extend a period in which a node is down until the node's next start event."""
     if not period.label.startswith("down"):
         return period
     return replace(period, until_ns=max(period.until_ns, _next(starts_ns, period.from_ns, end_ns)))
@@ -208,7 +207,7 @@ def _next(times_ns: Sequence[int], after_ns: int, end_ns: int) -> int:
 
 
 def _truncations(reported: Sequence[events.NodeEvent]) -> Iterator[tuple[int, str]]:
-    """Yield each truncation once, although a node reports it epoch by epoch."""
+    """Yield one item per log truncation. A node emits a separate event for each epoch that it truncates."""
     for _, alike in groupby(reported, key=type):
         if parts := [event for event in alike if isinstance(event, events.Truncated)]:
             count = sum(part.last - part.first + 1 for part in parts)
@@ -225,7 +224,6 @@ def _rejoins(roles: Sequence[TrackSpan], dropped_ns: Sequence[int]) -> Iterator[
 
 
 def _reported(reported: Sequence[events.NodeEvent]) -> Iterator[TrackSpan]:
-    """Yield a marker for each node event that is not routine, skipping consecutive duplicates."""
     notable = (event for event in reported if not summary_text.is_routine(event))
     for text, same in groupby(notable, key=summary_text.describe):
         event = next(same)
@@ -250,10 +248,9 @@ def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
 
 
 def _state(active: Sequence[TrackSpan]) -> tuple[str, str]:
-    """Return the CSS classes and the label for the node's most severe condition and its role."""
-    if any(
-        each.look == CUT for each in active
-    ):  # The partition already explains why the node does not answer.
+    """Return the CSS classes and the label that show the node's most severe condition and its role."""
+    # A partition already explains why the node does not answer.
+    if any(each.look == CUT for each in active):
         active = [each for each in active if each.label != "no answer"]
     parts = [each for look in CONDITIONS for each in active if each.look == look][:1]
     if not (parts and parts[0].look == DOWN):
@@ -275,7 +272,7 @@ class LagLines(Struct, frozen=True, kw_only=True):
 def lag_lines(
     samples: Sequence[StatusSample], lanes: Mapping[str, Track], start_ns: int, end_ns: int
 ) -> LagLines | None:
-    """Return the lag lines, or None if no lag is known. A long run keeps only each interval's highest lag."""
+    """Return the lag lines, or None if no lag is known. Long runs are downsampled to the maximum per interval."""
     measured = [sample for sample in samples if start_ns <= sample.at_ns <= end_ns and sample.node in lanes]
     times = sorted({sample.at_ns for sample in measured})
     times = times[:: -1 - len(times) // MOST_TIMES][::-1]

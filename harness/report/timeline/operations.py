@@ -35,7 +35,7 @@ MOST_COUNT_BYTES = 1_500_000
 MOST_NAMES = 12
 
 LEVELS_A_DECADE = 40
-"""The number of logarithmic steps per power of ten. Rounding a latency to a step changes it by at most 3%."""
+"""The number of latency buckets (levels) per power of ten. The rounding error is at most 3%."""
 
 _LEVEL_BITS, _SERIES_BITS = 10, 6
 
@@ -73,7 +73,7 @@ class PlottedOperations(Struct, frozen=True, kw_only=True):
 
     @property
     def series(self) -> Ints:
-        """The name and the layer of each row as one number."""
+        """For each operation, one number that encodes both its name and its outcome."""
         return self.name * len(LAYERS) + self.layer
 
 
@@ -87,8 +87,8 @@ def select_detailed(
 ) -> tuple[Ints, list[str]]:
     """Choose the operations to describe individually. Return their indices and descriptions, sorted by time.
 
-    Until the page is full, operations are taken in turn from these groups: those that findings refer to (`named`),
-    those nearest to a finding or a fault, those that were not acknowledged, and the slowest.
+    Until a size limit is reached, operations are taken in turn from these groups: those that a violation refers to
+    (`named`), those nearest to a violation or a fault, those that were not acknowledged, and the slowest.
     """
     nearest, slowest = _by_distance(plotted, faults_ns), np.argsort(-plotted.took_ns, kind="stable")
     rank = np.full(len(history), np.iinfo(np.int64).max)
@@ -110,7 +110,7 @@ def select_detailed(
 
 
 def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
-    """Return all rows, sorted by how many operations lie between the row and the nearest of these moments."""
+    """Return all operation indices, sorted by the number of operations between each and the nearest given time."""
     by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
     after = np.searchsorted(moments, places)
@@ -119,11 +119,11 @@ def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
 
 
 def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, int, bytes]:
-    """Count the operations, except those in `without`, using the shortest time slices that fit on the page.
+    """Build a histogram of the operations that are not in `without`, with time slices as short as space allows.
 
-    Returns the start of the first slice, the length of a slice (a power of ten), and a zlib stream. The stream has
-    four 32-bit columns: slices since the previous row, series, latency level (0 for no response), and count. Each
-    column stores the lowest byte of all values first, then the next byte, and so on, because that compresses best.
+    Returns the start of the first slice, the slice length (a power of ten), and a zlib-compressed table. The table
+    has four 32-bit columns: the number of slices since the previous row, the `series`, the latency level (0 for no
+    response), and the count. The bytes of each column are grouped by significance, which compresses better.
     """
     at_ns, took_ns, series = (
         np.delete(each, without) for each in (plotted.at_ns, plotted.took_ns, plotted.series)
@@ -163,7 +163,7 @@ def _describe(op: Operation) -> str:
 
 
 def _values(values: Sequence[Any], depth: int) -> str:
-    """Describe a few of the values, because one read may return millions of elements."""
+    """Format only the first and last values of a long list, because a read may return millions of elements."""
     if len(values) > 4:
         return f"{_values(values[:2], depth)} …{len(values) - 4} more… {_values(values[-2:], depth)}"
     return " ".join([_value(value, depth) for value in values])

@@ -1,7 +1,4 @@
-"""Draws the static timeline of a whole run, which the page shows without JavaScript.
-
-All coordinates are percentages of a chart's width or height.
-"""
+"""Draws the timeline that a run's page shows without JavaScript. Coordinates are percentages of a chart's size."""
 
 import datetime
 import math
@@ -23,7 +20,7 @@ LEAST_LAG_NS = 300_000_000
 
 
 class TimeAxis(Struct, frozen=True, kw_only=True):
-    """The time range of the timeline. `unix_ms` is the wall-clock time of run time 0, if it is known."""
+    """The time range of the timeline. `unix_ms` is the wall-clock time at the start of the run, if known."""
 
     start_ns: int
     end_ns: int
@@ -56,7 +53,7 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
         return f"{ns / 1000**unit:g} {('ns', 'µs', 'ms', 's')[unit]}"
 
     def visible(self, stretches: Iterable[TrackSpan], columns: int = _COLUMNS) -> list[TrackSpan]:
-        """Return the spans within the axis. Keep only one span for each style and ending column."""
+        """Return the spans to draw. If several spans of one style end in the same grid column, keep the first."""
         kept: dict[tuple[str, int], TrackSpan] = {}
         for each in stretches:
             if each.until_ns >= self.start_ns and each.from_ns <= self.end_ns:
@@ -65,7 +62,7 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
 
 
 class Panel(Struct, frozen=True, kw_only=True):
-    """One chart: the labels of its axis from the bottom up, and its shapes by CSS class."""
+    """One chart: the labels of its y-axis from the bottom up, and its shapes, keyed by CSS class."""
 
     labels: Sequence[str]
     polygons: Mapping[str, str] = {}
@@ -79,7 +76,7 @@ def rates(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
     unit = 1e9 / edges.step
     tops = counts.cumsum(axis=0) * (counts > 0) * float(unit)
     values = _scale(max(unit, 1.03 * tops.max()), 5)
-    for number in range(LOST, len(LAYERS)):  # one lost write among a million stays visible
+    for number in range(LOST, len(LAYERS)):  # A minimum height keeps even a single lost write visible.
         tops[number] = np.maximum(tops[number], tops[:number].max(axis=0) + values[-1] / 50) * (
             counts[number] > 0
         )
@@ -125,7 +122,7 @@ def latency(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
 
 
 def lag(lags: LagLines, axis: TimeAxis) -> Panel:
-    """Return a line for each node."""
+    """Return the chart of replication lag, with one line for each node."""
     values = _scale(max(LEAST_LAG_NS, *(each or 0 for line in lags.lines for each in line)), 4)
     xs = [axis.x(at_ns) for at_ns in lags.at]
     paths = {

@@ -70,13 +70,13 @@ def verdicts(result: dict[str, Any]) -> dict[str, str]:
 PATCHES = {
     "the primary acknowledges before its flush": (
         "async",
-        "protection.py",
+        "replication.py",
         "return protected(core.settings, core.name, core.flushed, confirmed)",
         "return protected(core.settings, core.name, core.written, confirmed)",
     ),
     "the primary acknowledges before its replica": (
         "semi_sync",
-        "protection.py",
+        "replication.py",
         "peer: feed.written if memory else feed.flushed",
         "peer: feed.sent",
     ),
@@ -101,7 +101,7 @@ def test_a_store_patched_to_acknowledge_early_is_reported_as_failed(name: str, t
 @pytest.mark.parametrize("mode", sample(["async", "semi_sync", "sync"], ["semi_sync"]))
 def test_the_unpatched_store_passes(mode: str, tmp_path: Path) -> None:
     unchanged = "peer: feed.written if memory else feed.flushed"
-    code = patch_store(tmp_path / "code", "protection.py", unchanged, unchanged)
+    code = patch_store(tmp_path / "code", "replication.py", unchanged, unchanged)
     status, result = run(tmp_path, mode, code)
     assert result["verdict"] == "passed", result
     assert status == 0

@@ -7,9 +7,9 @@ store itself has no options that enable bugs, so a run contains only the bug tha
 from collections.abc import Mapping
 
 from harness.api.planning import Bug
-from nodes.reference.bugs import acknowledgement, disks, elections, maintenance, published, recovery
+from nodes.reference.bugs import acknowledgement, disks, elections, maintenance, outcomes, published, recovery
 
-_FILES = (acknowledgement, elections, recovery, disks, published, maintenance)
+_FILES = (acknowledgement, elections, recovery, outcomes, disks, published, maintenance)
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for file in _FILES for bug in file.BUGS}
 """All planted bugs of the store, by name."""

@@ -53,78 +53,6 @@ _IN_MEMORY = Where(modes=(Mode.SEMI_SYNC_MEMORY,), settings={"flush_every_ms": 5
 
 BUGS = (
     Bug(
-        name="crc-not-checked",
-        summary="The checksum of an entry is not compared with its content.",
-        edits=(Edit("log.py", "if zlib.crc32(data[start:end]) != crc:", "if False:"),),
-        needs=("bit-rot", "kill"),
-    ),
-    Bug(
-        name="torn-tail-accepted",
-        summary="Recovery accepts an entry that was torn by a power cut as a valid, empty entry.",
-        edits=(_LENIENT_READ, Edit("wal.py", _ADD, _EMPTIED + _TORN_TAIL + _ADD)),
-        needs=("power-cut",),
-    ),
-    Bug(
-        name="damage-in-the-middle-skipped",
-        summary="Recovery skips a damaged entry if intact entries follow.",
-        edits=(_LENIENT_READ, Edit("wal.py", _ADD, _EMPTIED + _MIDDLE + _ADD)),
-        needs=("bit-rot", "kill"),
-    ),
-    Bug(
-        name="damage-taken-for-a-torn-tail",
-        summary="Recovery drops all entries after a damaged one, though they are known to have been durable.",
-        edits=(Edit("wal.py", "if proven > found.last:", "if False:"),),
-        where=Where(settings={"segment_kb": 1024}),
-        needs=("bit-rot", "kill", "partition"),
-    ),
-    Bug(
-        name="fsync-error-swallowed",
-        summary="The node ignores a failed flush and counts the entries as durable.",
-        edits=(Edit("disk_effects.py", "raise self._flush_failed(error)\n", "pass\n"),),
-        needs=("flush-error", "power-cut"),
-    ),
-    Bug(
-        name="short-write-acknowledged",
-        summary="On a full disk, the node drops the entries that do not fit and counts them as written.",
-        edits=(
-            Edit("disk_effects.py", "self._node.set_disk_full(True)", "pass"),
-            Edit(
-                "disk_effects.py",
-                "storage.wal.write(frames)",
-                "try:\n"
-                "                    storage.wal.write(frames)\n"
-                "                except OSError as error:\n"
-                "                    if error.errno != errno.ENOSPC:\n"
-                "                        raise",
-            ),
-        ),
-        where=Where(settings={"segment_kb": 4}),
-        needs=("disk-full", "kill"),
-    ),
-    Bug(
-        name="log-trusted-after-a-failed-flush",
-        summary="After a failed flush and a restart, the node assumes that the log in its page cache is durable.",
-        edits=(
-            Edit("wal.py", "intact + bytes(found.torn_bytes), 0)", "bytes(found.torn_bytes), self._offset)"),
-        ),
-        needs=("flush-error", "power-cut"),
-    ),
-    Bug(
-        name="snapshot-renamed-before-flush",
-        summary="A snapshot replaces the previous one before it is flushed.",
-        edits=(
-            Edit("storage.py", "rename_durably(self._files, self._temporary, self._path)", "pass"),
-            Edit(
-                "storage.py",
-                "self._files.sync(self._descriptor)",
-                "rename_durably(self._files, self._temporary, self._path)\n"
-                "        self._files.sync(self._descriptor)",
-            ),
-        ),
-        where=Where(settings={"snapshot_kb": 1, "retain_kb": 0, "segment_kb": 16}),
-        needs=("power-cut",),
-    ),
-    Bug(
         name="flush-skipped-at-rotation",
         summary="The log continues in a new file without flushing the end of the old file.",
         edits=(Edit("wal.py", "self._files.sync_data(self._current)\n        self._begin(", "self._begin("),),
@@ -199,6 +127,78 @@ BUGS = (
                 "self._dispatch(node.flushed_to, effect.upto, effect.generation, host.now_ns())",
             ),
         ),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="crc-not-checked",
+        summary="The checksum of an entry is not compared with its content.",
+        edits=(Edit("log.py", "if zlib.crc32(data[start:end]) != crc:", "if False:"),),
+        needs=("bit-rot", "kill"),
+    ),
+    Bug(
+        name="torn-tail-accepted",
+        summary="Recovery accepts an entry that was torn by a power cut as a valid, empty entry.",
+        edits=(_LENIENT_READ, Edit("wal.py", _ADD, _EMPTIED + _TORN_TAIL + _ADD)),
+        needs=("power-cut",),
+    ),
+    Bug(
+        name="damage-in-the-middle-skipped",
+        summary="Recovery skips a damaged entry if intact entries follow.",
+        edits=(_LENIENT_READ, Edit("wal.py", _ADD, _EMPTIED + _MIDDLE + _ADD)),
+        needs=("bit-rot", "kill"),
+    ),
+    Bug(
+        name="damage-taken-for-a-torn-tail",
+        summary="Recovery drops all entries after a damaged one, though they are known to have been durable.",
+        edits=(Edit("wal.py", "if proven > found.last:", "if False:"),),
+        where=Where(settings={"segment_kb": 1024}),
+        needs=("bit-rot", "kill", "partition"),
+    ),
+    Bug(
+        name="fsync-error-swallowed",
+        summary="The node ignores a failed flush and counts the entries as durable.",
+        edits=(Edit("disk_effects.py", "raise self._flush_failed(error)\n", "pass\n"),),
+        needs=("flush-error", "power-cut"),
+    ),
+    Bug(
+        name="short-write-acknowledged",
+        summary="On a full disk, the node drops the entries that do not fit and counts them as written.",
+        edits=(
+            Edit("disk_effects.py", "self._node.set_disk_full(True)", "pass"),
+            Edit(
+                "disk_effects.py",
+                "storage.wal.write(frames)",
+                "try:\n"
+                "                    storage.wal.write(frames)\n"
+                "                except OSError as error:\n"
+                "                    if error.errno != errno.ENOSPC:\n"
+                "                        raise",
+            ),
+        ),
+        where=Where(settings={"segment_kb": 4}),
+        needs=("disk-full", "kill"),
+    ),
+    Bug(
+        name="log-trusted-after-a-failed-flush",
+        summary="After a failed flush and a restart, the node assumes that the log in its page cache is durable.",
+        edits=(
+            Edit("wal.py", "intact + bytes(found.torn_bytes), 0)", "bytes(found.torn_bytes), self._offset)"),
+        ),
+        needs=("flush-error", "power-cut"),
+    ),
+    Bug(
+        name="snapshot-renamed-before-flush",
+        summary="A snapshot replaces the previous one before it is flushed.",
+        edits=(
+            Edit("storage.py", "rename_durably(self._files, self._temporary, self._path)", "pass"),
+            Edit(
+                "storage.py",
+                "self._files.sync(self._descriptor)",
+                "rename_durably(self._files, self._temporary, self._path)\n"
+                "        self._files.sync(self._descriptor)",
+            ),
+        ),
+        where=Where(settings={"snapshot_kb": 1, "retain_kb": 0, "segment_kb": 16}),
         needs=("power-cut",),
     ),
 )

@@ -64,7 +64,7 @@ def test_a_client_that_misses_its_own_write_on_the_primary_is_a_violation():
     assert "a read of the primary missed its client's own write: list-0=1" in result_text(result)
 
 
-def test_only_five_violations_of_one_guarantee_get_a_explanation():
+def test_only_five_violations_of_one_guarantee_get_an_explanation():
     script = clients()
     script.wrote(1, 1, at=1)
     for at in range(3, 10):
@@ -75,7 +75,7 @@ def test_only_five_violations_of_one_guarantee_get_a_explanation():
     assert len(result.findings) == EXPLANATIONS == 5
 
 
-def test_a_explanation_names_the_operation_that_had_shown_or_written_the_missed_value():
+def test_an_explanation_names_the_operation_that_had_shown_or_written_the_missed_value():
     script = clients()
     script.wrote(1, 1, at=1)
     script.got(2, 1, at=3)  # operation 1

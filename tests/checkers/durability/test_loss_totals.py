@@ -23,7 +23,7 @@ def loss(number, status, *, id=None):
     return Loss(write=write, classification=Classification(status=status, reason="no reason"))
 
 
-def test_loss_totals_keep_only_the_losses_that_get_a_explanation():
+def test_loss_totals_keep_only_the_losses_that_get_an_explanation():
     watched = []
 
     def many():

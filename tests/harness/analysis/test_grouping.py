@@ -126,7 +126,7 @@ def test_a_primary_is_called_isolated_only_if_it_reached_no_replica(unreached, s
 
 
 @pytest.mark.parametrize("reports", [True, False])
-def test_a_explanation_names_the_fault_that_destroyed_the_last_copy(reports):
+def test_an_explanation_names_the_fault_that_destroyed_the_last_copy(reports):
     script = failover(reports=reports)
     script.injection("slow", "n3", at=150, until=900)
     script.injection("disk-loss", "n2", at=320, until=340)

@@ -398,8 +398,8 @@ def test_a_verification_reports_every_test_case(
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
     directory = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in directory.iterdir()) == [
-        "acked-files.txt", "batch.json", "test_cases", "journal.jsonl", "junit.xml", "progress.json",
-        "report.html", "run.json", "summary.md"
+        "acked-files.txt", "batch.json", "journal.jsonl", "junit.xml", "progress.json",
+        "report.html", "run.json", "summary.md", "test_cases"
     ]  # fmt: skip
     assert json.loads((directory / "batch.json").read_text()) == result
 

@@ -99,10 +99,10 @@ def test_our_plan_for_vms_has_every_mode_and_every_test_case_of_the_matrix():
 def test_github_publishes_a_page_for_each_plan_and_compares_each_only_with_itself():
     Path("acked/nightly-vms.yaml").write_text(VMS)
     jobs = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
-    assert jobs["nightly_run"]["needs"] == "vms"
-    assert jobs["vms"]["steps"][3]["with"] == jobs["nightly_run"]["steps"][2]["with"]
+    assert jobs["nightly"]["needs"] == "vms"
+    assert jobs["vms"]["steps"][3]["with"] == jobs["nightly"]["steps"][2]["with"]
     for number in (1, 2):
-        for job, name, codes in (("vms", f"{number}-vms", [0, 0]), ("nightly_run", f"{number}", [1, 0, 0])):
+        for job, name, codes in (("vms", f"{number}-vms", [0, 0]), ("nightly", f"{number}", [1, 0, 0])):
             scripts = [step["run"] for step in jobs[job]["steps"][3:] if "run" in step]
             assert [shell(each, RUN_NAME=name, GITHUB_STEP_SUMMARY="summary") for each in scripts] == codes
     uploads = jobs["vms"]["steps"][-1]["with"]["path"].replace("${{ env.RUN_NAME }}", "2-vms").split()
@@ -137,14 +137,14 @@ def test_github_publishes_a_red_nightly_run_and_keeps_its_exit_code():
 def test_our_own_nightly_run_differs_only_in_its_installation():
     ready = yaml.safe_load((READY / "github.yml").read_text().replace("acked/nightly", ".ci/nightly"))["jobs"]
     ours = yaml.safe_load(OURS.read_text())["jobs"]
-    del ready["nightly_run"]["steps"][1], ours["nightly_run"]["steps"][1]
+    del ready["nightly"]["steps"][1], ours["nightly"]["steps"][1]
     del ready["vms"]["steps"][2], ours["vms"]["steps"][2]
     assert ready == {name: ours[name] for name in ready}
 
 
 def test_gitlab_publishes_a_red_nightly_run_and_keeps_its_exit_code():
     jobs = yaml.safe_load((READY / "gitlab-ci.yml").read_text().replace("$CI_PIPELINE_IID", "7"))
-    nightly_run, reports = jobs["acked-nightly_run"], jobs["acked-nightly_run"]["artifacts"]["reports"]
+    nightly_run, reports = jobs["acked-nightly"], jobs["acked-nightly"]["artifacts"]["reports"]
     assert shell("\n".join(nightly_run["script"])) == 0
     for path in (
         *nightly_run["artifacts"]["paths"],
@@ -179,9 +179,9 @@ def packages(name):
 
 def test_the_ready_workflows_install_the_packages_that_make_installs():
     github = yaml.safe_load((READY / "github.yml").read_text())["jobs"]
-    gitlab = yaml.safe_load((READY / "gitlab-ci.yml").read_text())["acked-nightly_run"]["before_script"]
+    gitlab = yaml.safe_load((READY / "gitlab-ci.yml").read_text())["acked-nightly"]["before_script"]
     vms = github["vms"]["steps"][2]["run"]
-    for script in (vms, github["nightly_run"]["steps"][1]["run"], " ".join(gitlab)):
+    for script in (vms, github["nightly"]["steps"][1]["run"], " ".join(gitlab)):
         assert {"fuse3"} < packages("PROGRAMS_TO_RUN") <= set(script.split())
     assert packages("PROGRAMS_FOR_VMS") <= set(vms.split())
 

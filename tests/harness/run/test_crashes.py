@@ -38,13 +38,13 @@ WORDS = "store on n2 exited with status 65: wrong checksum (logs/n2/store.log)"
         ),
     ],
 )
-def test_a_unexpected_exit_is_described_by_its_exit_status_or_signal(
+def test_an_unexpected_exit_is_described_by_its_exit_status_or_signal(
     unexpected_exit: UnexpectedExit, words: str
 ) -> None:
     assert unexpected_exit.description == words
 
 
-def test_a_unexpected_exit_is_signalled_and_its_time_counts_from_the_origin(tmp_path: Path) -> None:
+def test_an_unexpected_exit_is_signalled_and_its_time_counts_from_the_origin(tmp_path: Path) -> None:
     with Spool(threaded=False) as spool:
         run = open_run(spool, tmp_path, FakeSystem())
         assert not run.died.is_set()
@@ -78,7 +78,9 @@ def test_a_node_that_crashes_at_its_start_ends_the_run_at_once(tmp_path: Path) -
     assert [unexpected_exit.node for unexpected_exit in result.unexpected_exits] == ["n2"]
 
 
-def test_a_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_verdict(tmp_path: Path) -> None:
+def test_an_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_verdict(
+    tmp_path: Path,
+) -> None:
     fake = FakeRun(tmp_path)
 
     async def die(client: Any, value: int) -> Reply | None:

@@ -207,7 +207,7 @@ def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path
     assert again.verdict is Verdict.PASSED
 
 
-def test_a_run_is_skipped_if_the_machines_lack_an_capability(tmp_path: Path) -> None:
+def test_a_run_is_skipped_if_the_machines_lack_a_capability(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, FaultStep(fault="power-cut", target="n1", at_s=0.0), KILL)
     fake.faults[0].needs = (PowerControl,)
     result = fake.execute()
@@ -774,7 +774,7 @@ def test_the_analysis_refuses_a_directory_without_a_run_and_a_damaged_run(tmp_pa
         (tmp_path / name).write_bytes(whole)
 
 
-def test_an_capability_found_missing_after_startup_skips_the_run(tmp_path: Path) -> None:
+def test_a_capability_found_missing_after_startup_skips_the_run(tmp_path: Path) -> None:
     fake = FakeRun(tmp_path, KILL)
     fake.faults[0].needs = (Killable,)
 

@@ -78,7 +78,7 @@ def test_the_page_reports_the_promotion_by_the_operator(tmp_path: Path) -> None:
 
 def store_without_elections(directory: Path) -> str:
     """Return a store in which no election is ever won, whoever votes."""
-    before = "    record = newest(granted)\n    if record is None:\n"
+    before = "    record = newest_record(granted)\n    if record is None:\n"
     return patch_store(directory, "rules.py", before, before.replace("record is None", "True"))
 
 

@@ -85,7 +85,7 @@ class FakeCluster:
 
     def __init__(self, config: ClusterConfig) -> None:
         self.config = config
-        self.kind, self.exposed, self.patience_s = "fake", "", 0.0
+        self.backend, self.exposed, self.patience_s = "fake", "", 0.0
         self.missing: dict[str, str] = {"PowerControl": "these machines have no plug"}
         self._machines = {name: FakeMachine(name, config) for name in config.names}
         self.ups, self.downs = 0, 0

@@ -16,7 +16,7 @@ TEXTS = dict(matrix.example_texts())
 
 
 @pytest.mark.parametrize("name", TEXTS)
-def test_a_example_scenario_parses_and_has_a_description_and_an_expectation(name: str) -> None:
+def test_an_example_scenario_parses_and_has_a_description_and_an_expectation(name: str) -> None:
     scenario = scenario_file.parse(TEXTS[name], name)
     assert scenario.name == Path(name).stem
     assert scenario.description
@@ -24,7 +24,7 @@ def test_a_example_scenario_parses_and_has_a_description_and_an_expectation(name
     assert scenario_file.parse(scenario_file.dump(scenario), name) == scenario
 
 
-def test_there_is_a_example_scenario_of_every_mode() -> None:
+def test_there_is_an_example_scenario_of_every_mode() -> None:
     modes = {scenario_file.parse(text, name).mode for name, text in TEXTS.items()}
     assert modes >= set(Mode) - {Mode.QUORUM}
 

@@ -208,7 +208,7 @@ def test_while_a_process_hands_over_work_step_by_step_it_hears_others(world: Wor
     world.run(scenario)
 
 
-def test_a_process_that_ends_by_itself_is_reported_as_a_unexpected_exit(world: World) -> None:
+def test_a_process_that_ends_by_itself_is_reported_as_an_unexpected_exit(world: World) -> None:
     async def scenario(little: Little) -> list[UnexpectedExit]:
         unexpected_exits: list[UnexpectedExit] = []
         little["n1"]._kernel._on_unexpected_exit = unexpected_exits.append

@@ -177,11 +177,15 @@ class Contract(Struct, frozen=True, kw_only=True):
     """
 
     mode: Mode
+    """The replication mode, which determines when a write is acknowledged."""
     nodes: tuple[str, ...]
     """The names of the nodes that store data. A witness is not one of them."""
     copies: CopyRules
+    """The copies that an acknowledged write must have."""
     failover: FailoverRules
+    """How a failed primary is replaced."""
     reads: ReadRules
+    """What reads and transactions may return."""
     permits: tuple[Permit, ...]
     """The events after which the loss of an acknowledged write is permitted."""
     guarantee: str

@@ -47,7 +47,7 @@ BUILTINS = {
 _PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 _SIMILAR = 0.83
-"""The difflib similarity that counts as a misspelling. One wrong letter in six scores slightly above this."""
+"""The lowest difflib similarity that counts as a misspelling. A six-letter name with one typo just exceeds it."""
 
 
 class Plugin(abc.ABC):
@@ -70,7 +70,7 @@ _scan_packages = functools.cache(metadata.entry_points)
 
 @functools.cache
 def points(group: str) -> metadata.EntryPoints:
-    """Return the entry points of a group. One scan of the installed packages serves all groups."""
+    """Return the entry points of a group. The installed packages are scanned only once."""
     return _scan_packages().select(group=group)
 
 
@@ -99,7 +99,7 @@ def translate_errors(what: str) -> Iterator[None]:
 
 
 def load(base: type[P], name: str) -> type[P]:
-    """Return the subclass of `base` that `lookup` finds. Raises UsageError for a missing or misspelled method."""
+    """Return the plugin class called `name`. Raises UsageError for a missing or misspelled method."""
     found, kind = lookup(base.entry_point_group, name), f"{GROUPS[base.entry_point_group]} {name}"
     if not (isinstance(found, type) and issubclass(found, base)):
         raise UsageError(f"{kind} is not a subclass of harness.api.{base.__name__}")
@@ -123,7 +123,7 @@ def make(base: type[P], name: str, *arguments: object) -> P:
 
 
 def require_methods(made: object, protocol: type) -> None:
-    """Raise UsageError unless an object defines each method of a protocol, so that Acked can call it."""
+    """Raise UsageError unless an object defines each method of a protocol with a compatible signature."""
     for name, ours in _members(protocol).methods.items():
         lacks = f"lacks `{spell_method(ours)}`"
         if mistake := _misfit(type(made), name, ours) if implements(type(made), ours) else lacks:
@@ -142,7 +142,7 @@ def lookup(group: str, name: str) -> Any:
     if group == "acked.systems" and is_yaml(name):
         return _from_entry_point(group, "program")
     if attribute.endswith(".py"):
-        raise UsageError(f"{name} is a file: name the {GROUPS[group]} in it, too, like {name}:Mine")
+        raise UsageError(f"{name} is a file: add the name of the {GROUPS[group]} class, as in {name}:Mine")
     return _from_entry_point(group, name)
 
 
@@ -152,7 +152,10 @@ def import_builtin(name: str) -> Any:
 
 
 def load_installed(base: type[P], name: str) -> type[P]:
-    """Return an installed plugin, or `base` if that fails. `name` may be untrusted, as paths are not loaded."""
+    """Return an installed plugin, or `base` if it cannot be loaded.
+
+    This never loads a file path, so `name` may come from an untrusted source.
+    """
     with contextlib.suppress(AckedError), translate_errors(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
     return base
@@ -219,7 +222,7 @@ def _misfit(cls: type, name: str, ours: Callable[..., object]) -> str | None:
     parameters = inspect.signature(ours).parameters
     named = [each for each in parameters if parameters[each].kind is inspect.Parameter.KEYWORD_ONLY]
     placed = [each for each in parameters if each not in (*named, "self")]
-    static = "self" not in parameters  # Acked calls such a method on the class
+    static = "self" not in parameters  # Acked calls static methods without an instance
     unbound = ["self"] if inspect.isfunction(inspect.getattr_static(cls, name)) and not static else []
     with contextlib.suppress(TypeError):
         inspect.signature(theirs).bind(*unbound, *placed, **dict.fromkeys(named))
@@ -235,11 +238,12 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
     for name, value in given.items():
         if name in methods:
             if not callable(getattr(made, name)):
-                return f"hides the method `{name}` behind an attribute: call yours `_{name}`"
+                return f"hides the method `{name}` behind an attribute: rename the attribute to `_{name}`"
         elif name in attributes and _is_method(value):
             return f"has `{name}` as a method: make it an attribute or a property"
     defined: set[str] = set()
-    # Check each class separately: a subclass that defines `effect` probably meant to override `effects`.
+    # Check each class separately. A subclass that defines `effect` probably meant to override `effects`, even if
+    # its parent class already defines `effects`.
     for namespace in own:
         defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
         if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):
@@ -255,7 +259,7 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
 
 def _find_misspelling(names: Iterable[str], members: Collection[str]) -> str | None:
     for name in sorted(names):
-        # A typo hardly changes the length of a name, whereas a helper such as `restart` is longer than `start`.
+        # A typo hardly changes a name's length. Comparing lengths keeps `restart` from being taken for `start`.
         candidates = [
             member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)
         ]

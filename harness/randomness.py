@@ -46,7 +46,7 @@ class Draws:
         return bits
 
     def below(self, bound: int) -> int:
-        """Return an integer in [0, bound); the bias is below bound / 2**64."""
+        """Return an integer in [0, bound). The bias is less than bound / 2**64."""
         return (self.bits() * bound) >> 64
 
     def unit(self) -> float:

@@ -60,12 +60,12 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
     fuzz_target: FuzzTarget | None = None
     """If set, each seed generates its own scenario, and `scenario` is only a sample."""
     expects_violation: bool = False
-    """Whether the test case has a planted bug. It then passes as soon as one seed finds a violation."""
+    """Whether the test case has a planted bug. Such a test case passes as soon as one run finds a violation."""
     known_bad_for: str = ""
-    """The name of the fault scenario, if the test case's mode is unsafe under it and must lose writes."""
+    """For a known-bad configuration, the name of the fault scenario that must make it lose writes."""
 
     def scenario_of(self, seed: int) -> Scenario:
-        """Return the scenario of a seed."""
+        """Return the scenario to run with this seed."""
         return (
             scenarios.scenario(seed, self.fuzz_target)
             if self.fuzz_target
@@ -84,7 +84,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
 
 
 class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
-    """The retention policy of a plan. `nightly_runs_s` is how long the records of a nightly run are kept."""
+    """How long to keep results. `nightly_runs_s` applies to the records of a whole nightly run."""
 
     size_bytes: int = 2 * 10**9
     passed_s: float = 2 * DAY_S
@@ -93,7 +93,10 @@ class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
 
 
 class NightlyPlan(Struct, frozen=True, kw_only=True):
-    """The test cases and limits of a nightly run. `shrink` is the fraction of the budget for shrinking."""
+    """The test cases and limits of a nightly run.
+
+    `shrink` is the fraction of the time budget that may be spent on minimizing failing scenarios.
+    """
 
     name: str
     budget_s: float
@@ -204,7 +207,7 @@ class _MatrixTestCase(NamedTuple):
         if why := matrix.lacks(cluster, self.column):
             raise UsageError(f"{self.column.title} cannot run: {why}")
         plan = usual = matrix.Plan(system=cluster.system, backends=(cluster.backend,))
-        with contextlib.suppress(MissingError):  # `--list` also works on a host that cannot run the plan
+        with contextlib.suppress(MissingError):  # `--list` must work even on a host that cannot run the plan
             plan, _ = matrix.fit_to_backends(usual, configured=False)
         if plan != usual:
             cluster = self._cluster(plan, changes)
@@ -254,14 +257,12 @@ _Source = Path | _MatrixTestCase | _FuzzingTestCase
 
 
 class _AvailableScenarios(NamedTuple):
-    """The names of a system's fault scenarios, and the files of its own example scenarios."""
-
     fault_scenarios: Collection[str]
     examples: Collection[Path] = ()
 
 
 class _System(NamedTuple):
-    """An element of `systems`. With the default values, each scenario keeps its own system."""
+    """An element of the YAML list `systems`. The default instance does not override a scenario's system."""
 
     name: str = ""
     changes: tuple[Override, ...] = ()
@@ -269,7 +270,7 @@ class _System(NamedTuple):
 
 
 Ask = Callable[[Scenario], Sequence[Override]]
-"""Queries a server about a scenario's configuration, and returns overrides that add the server's answers."""
+"""A function that asks the server how it interprets a scenario's `config` files. It returns scenario overrides."""
 
 
 def load_plan(
@@ -278,7 +279,10 @@ def load_plan(
     of_test_cases: Sequence[Override] = (),
     ask: Ask = lambda _: (),
 ) -> NightlyPlan:
-    """Read a plan. `changes` override its fields, and `of_test_cases` those of scenarios. Raises UsageError."""
+    """Read a plan, or raise UsageError.
+
+    `changes` overrides fields of the plan, and `of_test_cases` overrides fields of every scenario.
+    """
     root = overrides.applied(yaml_document.read(yaml_document.read_text(path), str(path)), changes)
     validator = Validator(root, "a plan", path.parent)
     values: dict[str, Any] = {"name": path.stem} | _table(root, _PLAN, validator)
@@ -315,7 +319,7 @@ def _test_cases(
     *,
     ask: Ask,
 ) -> Iterator[PlannedTestCase]:
-    """Yield a test case for each combination of the entry's scenarios, systems, modes and backends."""
+    """Yield a test case for each combination of scenario, system, mode and backend in an entry of `matrix`."""
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
@@ -392,7 +396,7 @@ def _available_scenarios(changes: Sequence[Override]) -> _AvailableScenarios:
     try:
         examples = matrix.example_files(system) if plugins.load(System, system).examples else ()
         return _AvailableScenarios(fault_scenarios.of_system(system), examples)
-    except UsageError:  # each test case reports the unknown system, with its line
+    except UsageError:  # an unknown system is reported later, when its test cases are built
         return _AvailableScenarios(fault_scenarios.FAULT_SCENARIOS)
 
 
@@ -421,7 +425,9 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
     scenarios, faults = entry["scenarios"].elements, entry["faults"].elements
     generated, named = entry["generated"], [key for key in _SUITES if entry[key].elements]
     if named[1:]:
-        validator.reject(entry[named[1]], f"an entry has `{named[0]}` or `{named[1]}`; make two entries")
+        validator.reject(
+            entry[named[1]], f"an entry cannot have both `{named[0]}` and `{named[1]}`; make two entries"
+        )
         return
     if not named and _ENTRY.keys() >= set(entry.keys):  # an unknown field has been reported already
         validator.reject(entry["scenarios"], "missing; name `scenarios`, `faults`, `generated` or `bugs`")
@@ -432,7 +438,8 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
         yield _FuzzingTestCase(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
-            bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]  # it may name another system's bug
+            # A pattern that matches nothing is kept, because it may name a bug of another system.
+            bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]
             yield from (_FuzzingTestCase(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
         yield from _scenarios(node, offered, validator)
@@ -442,7 +449,10 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
 
 
 def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validator) -> Sequence[_Source]:
-    """Expand an element of `scenarios`. `matrix` means the default fault scenarios, and `all` adds examples."""
+    """Expand an element of `scenarios`.
+
+    The value `matrix` selects the default fault scenarios. `all` also selects the example scenarios.
+    """
     if (name := validator.read(node, fields.text)) is None:
         return ()
     if name in ("matrix", "all"):
@@ -464,7 +474,7 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
     root = overrides.applied(document, changes)
 
     def part(key: str, default: str) -> str:
-        name = str(root[key].plain() or default).strip().rpartition(":")[2]  # the class of `file.py:Class`
+        name = str(root[key].plain() or default).strip().rpartition(":")[2]  # `file.py:Class` becomes `Class`
         name = Path(name).stem if key == "system" and plugins.is_yaml(name) else name
         return "".join(each if each.isascii() else "_" for each in name)
 
@@ -478,20 +488,18 @@ def _identity(source: _Source, changes: Sequence[Override], system: str) -> Nigh
 
 
 def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: Validator) -> list[Path]:
-    """Return the scenario files that a pattern matches. A pattern without a suffix means built-in scenarios."""
+    """Return the scenario files that a pattern matches. A bare name matches built-in scenarios."""
     if "/" in pattern or pattern.endswith((".yaml", ".yml")):
         names = glob.glob(pattern, root_dir=validator.base, recursive=True)  # noqa: PTH207 - it may be absolute
         found = [validator.base / name for name in names]
-        advice = f"no file; paths start at {validator.base.resolve()}"
+        advice = f"no file; paths are relative to {validator.base.resolve()}"
     else:
         files = (*matrix.example_files(), *(path for path, _ in known_issues.catalogue() if path.exists()))
         found = [
             path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]
         guess = text.suggest(pattern, (*other_names, *(path.stem for path in files))) or ";"
-        advice = (
-            f"no built-in scenario{guess} `acked list scenarios` lists all, and a file's name ends in .yaml"
-        )
+        advice = f"no built-in scenario{guess} `acked list scenarios` lists all. File names must end in .yaml"
     if not found:
         validator.reject(node, f"{node} matches {advice}")
     return sorted(found)

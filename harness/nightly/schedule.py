@@ -1,14 +1,14 @@
 """Decides the order in which a nightly run executes its test cases and seeds.
 
-A finding is *open* until its failing seed has been run again without that violation. A *rotating* test case need
-not run every night. There are three phases:
+A *finding* is a violation that a run has shown. It stays *open* until the same seed has been run again without
+that violation. A *rotating* test case need not run every night. The schedule has three phases:
 
 1. Every test case gets one run, starting with the one that has been untested longest. Rotating test cases come
    last, unless they have an open finding or did not pass the last time.
 2. The remaining *due* seeds run. These are the seeds that the plan lists, and the seeds of open findings.
 3. New seeds run until the time budget is spent.
 
-In phases 2 and 3, the next run goes to the test case that has used the least time relative to its `share`.
+In phases 2 and 3, the next run goes to the test case that has used the least time relative to its weight.
 """
 
 import itertools
@@ -80,7 +80,7 @@ class _Usage:
 
 
 class NightlySchedule:
-    """Chooses the next test case and seed. The new seeds derive from the name of the `nightly_run`."""
+    """Chooses the next test case and seed. New seeds are derived from the name of the nightly run."""
 
     def __init__(
         self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
@@ -107,7 +107,7 @@ class NightlySchedule:
         self._accounts[turn.test_case.name].taken.add(turn.seed)
 
     def finish(self, run: JournalEntry) -> None:
-        """Account for a run. Its test case gets no more runs if it hung, was skipped or found its planted bug."""
+        """Record a finished run. Its test case stops if the run hung, was skipped or found the planted bug."""
         account = self._accounts[run.test_case]
         account.taken.add(run.summary.seed)
         account.finished += 1
@@ -121,7 +121,7 @@ class NightlySchedule:
 
 
 def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
-    """Order the test cases for their first runs. Within a rotation, modes alternate and a hash breaks ties."""
+    """Order the test cases for phase 1. Rotating test cases are interleaved, so that all modes get a turn."""
 
     def tested_at(test_case: PlannedTestCase) -> float:
         return earlier.tested_at.get(test_case.name, 0.0)
@@ -145,7 +145,7 @@ class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
     """The test case, as the nightly plan describes it."""
 
     def annotate(self, entry: JournalEntry) -> JournalEntry:
-        """Add the tested commit and the expectations of the test case to the journal entry."""
+        """Return the journal entry with the commit under test and the test case's expected outcome added."""
         return replace(
             entry,
             commit=self.source.commit,
@@ -155,7 +155,7 @@ class ScheduledRun(PlannedRun, frozen=True, kw_only=True):
 
 
 class NightlySuite:
-    """The runs of a nightly plan. `nightly_run` contains what was recorded before a resume."""
+    """Supplies the runs of a nightly plan. After a resume, `nightly_run` contains the runs recorded so far."""
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
@@ -173,7 +173,7 @@ class NightlySuite:
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next run. After a resume, the recorded runs come first, so that they can be replayed."""
+        """Return the next run. After a resume, the recorded runs are returned first, to restore the schedule."""
         if self._begun:
             name, seed = self._begun.pop(0)
             turn = NextRun(self._test_cases[name], seed, due=True)
@@ -185,7 +185,7 @@ class NightlySuite:
         return self._planned(turn)
 
     def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
-        """Charge a run to its test case."""
+        """Record a finished run in the schedule, and return `entry` unchanged."""
         self._schedule.finish(entry)
         return entry
 
@@ -209,7 +209,10 @@ class NightlySuite:
         )
 
     def _begun_in(self, nightly_run: Batch) -> Iterator[tuple[str, int]]:
-        """Yield the test case and seed of each run in the journal, and of failed runs that a crash left out."""
+        """Yield the test case and seed of each run in the journal.
+
+        Also yield runs that found a violation but are not in the journal because Acked crashed.
+        """
         yield from (
             (run.test_case, run.summary.seed) for run in nightly_run.runs if run.test_case in self._test_cases
         )

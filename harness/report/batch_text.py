@@ -32,7 +32,7 @@ _SECTION_LINES = 5
 
 
 def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the main sections: which scenarios lose writes, and what was not tested. They are never shortened."""
+    """Yield the main sections, which say which scenarios lose writes and what was not tested."""
     yield from [section(result.probes)] if result.probes else ()
     yield from _losses(result, directory)
     yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
@@ -78,12 +78,14 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
         yield "why", "no known setting causes this; see the run's page for an explanation"
     elif any(cause.change for cause in explanation.causes):
         yield (
-            ("tried", explanation.trial) if explanation.trial else ("untried", "no run has tried the change")
+            ("tried", explanation.trial)
+            if explanation.trial
+            else ("untried", "the change has not been tested")
         )
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections that follow those of `answer`. Paths in them start with `directory`."""
+    """Yield the sections that are shown after the main ones (see `answer`). Paths start with `directory`."""
     unchecked = [_test_cases_alike(group, directory) for group in overview.needing_attention(result)]
     for section in (
         *(
@@ -157,7 +159,7 @@ def size(shortest: Counterexample) -> str:
 
 
 def shrinking(shortest: Counterexample) -> str:
-    """Describe the size of a shrunk counterexample, and how often it reproduced the finding."""
+    """Describe the size of a minimized failing scenario, and how often it reproduced the finding."""
     text = f"{'Shrunk to' if shortest.complete else 'The shortest so far has'} {size(shortest)}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
@@ -177,7 +179,6 @@ def rerun_command(path: Path) -> str:
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
-    """Return whether `config` already explains this finding, so that the finding needs no section of its own."""
     explanations = config.explanations if config else ()
     explained = {each.test_case for each in explanations if finding.lost or not each.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
@@ -189,7 +190,7 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
     if finding.notes:
         yield " ".join(finding.notes)
     if shortest := finding.shortest:
-        yield f"{shrinking(shortest)}. Again: {rerun_command(directory / shortest.file)}"
+        yield f"{shrinking(shortest)}. To reproduce: {rerun_command(directory / shortest.file)}"
     if (run := (shortest and shortest.run) or finding.example.directory) and (home / run).is_dir():
         yield f"Page: {os.path.normpath(directory / run / 'report.html')}"
 
@@ -230,8 +231,8 @@ _LIMIT = (
     "The crash scenarios test for that."
 )
 _MORE = (
-    "Waiting for more than is guaranteed is not a finding: "
-    "a node that is blocked in a flush may confirm nothing."
+    "A server that waits for more copies than it guarantees is not in violation. "
+    "The extra wait can occur because a node sends no confirmations while its flush is stalled."
 )
 
 
@@ -247,7 +248,7 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
 
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
-    """Yield each probe's conclusion, and how long the primary waited for its replicas while they were down."""
+    """Yield each probe's conclusion and, if measured, how long the primary blocked without its replicas."""
     usual = [each for each in probes if probes[1:] and _is_as_guaranteed(each)]
     if usual:
         yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."

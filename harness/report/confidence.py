@@ -43,7 +43,7 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
         )
     elif clean and failovers:
         weaknesses.append(
-            f"Only {plural(failovers, 'failover')} counted. Estimating the risk takes {FEWEST_FAILOVERS}."
+            f"Only {plural(failovers, 'failover')} counted. A risk estimate needs at least {FEWEST_FAILOVERS}."
         )
     elif clean and counted:
         weaknesses.append("No failover counted, so nothing shows what a failover would lose.")
@@ -66,8 +66,8 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
 def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
     """Return an estimate for each mode that `acked verify` tested. Different systems are never combined.
 
-    Example scenarios have their own settings, and many are designed to lose writes. Those that passed are
-    therefore ignored, unless the mode was tested with nothing else.
+    Example scenarios have their own settings, and many lose writes on purpose, in ways that the mode permits. They
+    would distort the estimate, so those that passed are ignored unless the mode was tested with nothing else.
     """
     systems = Counter(
         mode
@@ -106,7 +106,7 @@ def _has_verdict(run: RunSummary) -> bool:
 
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
-    """Drop simulated runs that have the same seed and the same number of losses, as they are not independent."""
+    """Keep one simulated run for each seed and number of losses, because such runs are not independent."""
     simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]

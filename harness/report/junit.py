@@ -3,7 +3,7 @@
 A single run, or each test case in a batch of runs, becomes one `testcase` element. Outcomes map as follows:
 
 passed        a passed test case, with the checks as its output
-flaky         a passed test case with a `flakyFailure` or `flakyError`, as Maven Surefire writes them
+flaky         a passed test case with a `flakyFailure` or `flakyError` element, as in Maven Surefire
 failed        a failure of type `failed`
 inconclusive  a failure of type `inconclusive`, because it must not look like a pass
 skipped       a skipped test case, with the reason. This includes test cases that are postponed to a later nightly

@@ -1,4 +1,4 @@
-"""Formats results as Markdown, for a GitHub job summary or a comment. Every value must be escaped with `text`."""
+"""Formats results as Markdown, for a GitHub job summary or comment. Escape every value with `text()`."""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,11 +24,14 @@ _ACTIVE = re.compile(
     r"|(?P<tick>`)|[\\*\[\]<>|&~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]|(?<=\d)[.)](?= |$)",
     re.IGNORECASE,
 )
-"""Matches Markdown syntax, links and mentions. GitHub ignores escapes in the last two, so they get backticks."""
+"""Matches Markdown syntax, links and mentions.
+
+GitHub ignores backslash escapes in links and mentions, so those are wrapped in backticks instead.
+"""
 
 
 def text(value: object) -> str:
-    """Return a value as one line that Markdown shows literally, also in a table."""
+    """Escape a value so that Markdown shows it literally on one line, even inside a table."""
     plain = escape_invisible(str(value)).strip()
     return _ACTIVE.sub(_inert, plain if len(plain) <= LONGEST_TEXT else f"{plain[:LONGEST_TEXT]}…")
 

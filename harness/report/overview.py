@@ -77,7 +77,7 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
-    """Return the test cases whose problem is not already reported as a finding, grouped by state and headline."""
+    """Return the test cases with a problem that the report's list of violations omits, grouped by problem."""
     explained = {name for finding in result.findings for name in finding.test_cases}
     groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
     for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
@@ -98,7 +98,7 @@ def inapplicable(result: BatchResult) -> Section:
 
 
 def waits(result: BatchResult) -> Section:
-    """Return the section on how long each primary was observed to block. It might have given up later."""
+    """Return the section on how long each primary blocked writes. Acked may have stopped waiting before it did."""
     lines = (
         f"{run.name}: {fact.text}"
         for run in examples(result.test_cases)
@@ -127,7 +127,7 @@ def headline(result: RunSummary) -> str:
 
 
 def finding(result: RunSummary) -> str:
-    """Return the headline and its cause in one line."""
+    """Return the run's headline and the reason for its verdict, on one line."""
     return ". ".join(filter(None, (headline(result), why(result))))
 
 

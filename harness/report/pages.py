@@ -43,7 +43,7 @@ def render(template: str, **values: object) -> str:
 
 
 class _SharedTemplates(jinja2.BytecodeCache):
-    """A bytecode cache that the runs of one command share, so that each template is compiled only once."""
+    """A bytecode cache that is shared by all runs of an `acked` command, so that templates are compiled once."""
 
     def load_bytecode(self, bucket: Bucket) -> None:
         bucket.bytecode_from_string(sharing.recall(f"template {bucket.key}") or b"")
@@ -103,6 +103,5 @@ def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
-    """Return the findings of a check that belong to no cause. `number` is the check's index in the result."""
     folded = {place for cause in causes for place in cause.findings}
     return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]

@@ -81,7 +81,8 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)
     backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
-    # Suggest --times only for local processes. A simulation is deterministic, and other backends need extra setup.
+    # Suggest --times only for the backend that runs local processes. Repeating a simulation gives the same result,
+    # and the other backends need extra setup.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
         backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
@@ -113,12 +114,12 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
     @property
     def elects(self) -> bool:
-        """Whether Acked can observe elections, which is impossible if it has only client access to the servers."""
+        """Whether Acked can observe elections. It cannot if it has only client access to the servers."""
         return self.scenario is not None and not assembly.is_endpoints(self.scenario.backend)
 
 
 def write_run(recording: Recording, result: RunResult | None = None) -> Path:
-    """Write the reports of a run, and return the path of the page. By default they show the recorded result."""
+    """Write the reports of a run, and return the path of the page. `result` defaults to the recorded result."""
     page, directory = load(recording, result), recording.directory
     run = summary.summarize(page.result, directory=directory)
     files.write(directory / junit.FILE, junit.of_run(run))
@@ -174,7 +175,7 @@ def load(recording: Recording, result: RunResult | None = None) -> RunPage:
 
 
 def _available(part: Callable[[], T]) -> T | None:
-    """Return a part of a recording, or None if the part is missing or not installed on this host."""
+    """Return `part()`, or None if it needs a file or a plugin that this host does not have."""
     try:
         return part()
     except (UsageError, PluginError):

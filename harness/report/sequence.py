@@ -35,7 +35,7 @@ from harness.verdict import Verdict
 
 CLIENTS: Final = "clients"
 MOST_VALUES: Final = 12
-"""A row shows at most this many values of a read."""
+"""The maximum number of values that a row shows from the result of a read."""
 
 
 class Row(Struct, frozen=True, kw_only=True):
@@ -49,13 +49,13 @@ class Row(Struct, frozen=True, kw_only=True):
     text: str
     operation: int | None = None
     injection: int | None = None
-    """The id of the injection that starts or ends in this row."""
+    """The id of the fault injection that starts or ends in this row."""
     marks: tuple[str, ...] = ()
     """Notes that explain the row's role in a violation."""
 
 
 def operation_rows(history: Iterable[Operation], workload: Workload, stopped_ns: int | None) -> Iterator[Row]:
-    """Yield the rows of calls and responses. A call and its response share the operation's id."""
+    """Yield a row for each invocation and each response. Both rows carry the operation's id."""
     final: list[Operation] = []
     others: list[Operation] = []
     for operation in history:
@@ -173,7 +173,7 @@ def role_changes(samples: Iterable[StatusSample]) -> Iterator[Row]:
 
 
 def fault_rows(injections: Iterable[Injection]) -> Iterator[Row]:
-    """Yield the start and the end of each fault. A fault starts when its injection begins."""
+    """Yield a row for the start of each fault injection, and one for its end."""
     for injection in injections:
         what = f"{injection.fault} {', '.join(injection.intended_targets)}".rstrip()
         yield Row(at_ns=injection.from_ns, who=None, kind="fault", text=what, injection=injection.id)
@@ -196,7 +196,7 @@ EXCERPT_ROWS: Final = 36
 MOST_EVENTS: Final = 20_000
 """If a run has more operations or node events than this, rows are built only near the violation and the faults."""
 MOST_FAULTS: Final = 5
-"""The maximum number of faults that are marked as causes, and of faults around which a long run shows rows."""
+"""At most this many faults are marked as causes. A long run also shows rows around at most this many faults."""
 MOST_REPEATS: Final = 5
 """If a node repeats an event more often than this, most of the repetitions are omitted."""
 
@@ -240,7 +240,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         called = _nearest(operations, attrgetter("call_ns"), centres_ns)
         returned = _nearest(operations, lambda op: op.return_ns or op.call_ns, centres_ns)
         operations = recording.history.with_ids(op.id for op in (*cited, *called, *returned))
-        stopped_ns = None  # A subset of the final reads would be mistaken for a node's whole state.
+        stopped_ns = None  # Do not summarize the final reads, because only some of them were selected.
         events = _nearest(events, attrgetter("at_ns"), centres_ns)
     rows = [
         *faults,
@@ -269,7 +269,7 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
 
 
 def _nearest(items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequence[int]) -> tuple[T, ...]:
-    """Return the items within `MOST_ROWS` positions of any of the given times, sorted by time."""
+    """Return the `MOST_ROWS` items before and after each of the given times, sorted by time."""
     ordered, chosen = sorted(items, key=time_of), set[int]()
     for centre_ns in centres_ns:
         place = bisect_left(ordered, centre_ns, key=time_of)
@@ -339,7 +339,7 @@ def collapse_repeats(rows: Iterable[Row]) -> list[Row]:
 def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
     """Select at most `most` of the time-sorted rows, and replace the rest with gaps.
 
-    Marked rows come first, followed by final reads and the rows nearest to `moments_ns` and to faults.
+    Marked rows have the highest priority, followed by final reads and the rows nearest to `moments_ns` and faults.
     """
     times_ns = [row.at_ns for row in rows]
     cited = {row.operation for row in rows if row.kind == "wrong"}
@@ -354,7 +354,7 @@ def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[
     faults = sorted(at for at in faults if rows[at].injection in injections)
 
     def far(index: int) -> tuple[bool, int]:
-        # Distances to faults count double, so that more rows are shown around the explanation.
+        # Distances to faults count double, so that more rows are shown near the violation than near the faults.
         nearest = min(_distance(explanation, index), 2 * _distance(faults, index) + 1)
         return index not in pinned, 1 if rows[index].kind == "read" else nearest
 

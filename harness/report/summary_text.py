@@ -56,7 +56,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
 
 
 def finding(result: RunResult) -> Iterator[str]:
-    """Yield the verdict, and then the explanation of each violation, in which `>` marks the decisive event."""
+    """Yield the verdict, and then the events that led to each violation. `>` marks the event that caused it."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
@@ -107,7 +107,8 @@ def saturation(run: RunResult | RunSummary) -> str:
     who = "Acked" if found.cpu > 0.5 else "A busy host"
     return (
         f"{who}, not the system, limited the rate to {found.rate:,} operations/s for {found.seconds:.1f} s of "
-        f"{run.clients_s:.1f} s. The clients had {found.cpu:.0%} of a CPU, and latencies include their delay."
+        f"{run.clients_s:.1f} s. The clients ran on a CPU for {found.cpu:.0%} of that period, "
+        "and the latencies include the time that they waited for one."
     )
 
 
@@ -158,7 +159,7 @@ def left_out(run: RunSummary) -> str:
 
 
 def lost(result: RunResult | RunSummary) -> str:
-    """Return only the number of lost writes, for a table."""
+    """Return the number of lost writes in a short form, for a table cell."""
     if result.lost is None:
         return NOT_LOOKED_FOR
     part = result.looked_for < result.acknowledged
@@ -220,7 +221,7 @@ def describe(event: events.NodeEvent) -> str:
             where = "on disk" if medium is events.Medium.DISK else "in memory"
             return f"has {_entries(epoch, first, last)} {where}"
         case events.Elected(epoch=epoch, cause=cause, heard=heard):
-            return f"PRIMARY of epoch {epoch} ({cause}; heard {', '.join(heard)})"
+            return f"PRIMARY of epoch {epoch} ({cause}; compared the logs of {', '.join(heard)})"
         case events.SteppedDown(epoch=epoch, reason=reason):
             return f"steps down from epoch {epoch}: {reason}"
         case events.Waiting(reason=reason):

@@ -1,6 +1,7 @@
 """Checks that the machines and the system have the capabilities that a scenario's faults need.
 
-A plan pairs each step of the scenario with its fault. A step may name a fallback for an unsupported fault.
+A scenario lists its faults as *steps*. A *plan* pairs each step with the `Fault` object that implements it. A step
+may name a fallback, which is injected instead if the step's own fault is unsupported.
 """
 
 from collections.abc import Iterable, Mapping
@@ -88,7 +89,10 @@ def describe(capability: Capability) -> str:
 
 
 def is_supported(capability: Capability, cluster: Cluster, system: System | None) -> bool:
-    """Return whether the cluster, the system or every machine has a capability. `Cluster.missing` can veto it."""
+    """Return whether the cluster, the system or every machine has a capability.
+
+    A capability that is listed in `Cluster.missing` is unsupported, even if its interface is implemented.
+    """
     if not isinstance(capability, type):
         return plugins.implements(system, capability)
     machines: Iterable[Any] = cluster.machines.values()

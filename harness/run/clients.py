@@ -1,4 +1,4 @@
-"""Runs the clients, which are asyncio tasks that perform the operations of a generator.
+"""Runs the clients. Each client is an asyncio task (a *worker*) that performs operations from a generator.
 
 All clients share one thread, so the harness itself can become the bottleneck. `watch` detects this saturation
 and records it, so that the measured throughput is not attributed to the system under test.
@@ -30,10 +30,13 @@ FIRST_BACKOFF_S = 0.002
 LONGEST_BACKOFF_S = 0.05
 
 ASK_AGAIN_S = 0.001
-"""A worker that is blocked on other workers asks the generator again this long after one of them advances."""
+"""A generator can make a worker wait for the others. After one of them advances, it retries after this delay."""
 
 PINNED_EVERY = 4
-"""A fault can pin clients to a node. Of this many workers, one then writes to it, and one to the new primary."""
+"""A fault can pin clients to a node, so that they keep writing to it after a failover.
+
+In each group of this many workers, one then writes to the pinned node, and another writes to the new primary.
+"""
 
 GRACE_S = 1.0
 """A call that has not returned this long after its timeout is abandoned, and no result is recorded for it."""
@@ -121,7 +124,7 @@ class ClientRunner:
             if backoff_s:
                 await self._sleep(worker, backoff_s)
             else:
-                # A client that answers without waiting would otherwise starve the event loop.
+                # Yield, because a call that completes without blocking would otherwise starve the event loop.
                 await asyncio.sleep(0)
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
@@ -139,13 +142,14 @@ class ClientRunner:
         return answer
 
     def _pin(self, worker: int, invocation: Invocation) -> Invocation:
-        """Redirect some writes while clients are pinned. Reads are not redirected, because they could be stale."""
+        """Choose the node for a write while clients are pinned. Reads are never pinned, as they could be stale."""
         pins = self._run.world.pins
         turn = worker if self._workers > 1 else self.calls  # a single worker alternates between the nodes
         steered = pins and turn % PINNED_EVERY <= 1
         if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
-        if turn % PINNED_EVERY:  # otherwise all clients might keep using an old primary that still answers
+        # Send some writes to the new primary, because the clients might not leave an old one that still answers.
+        if turn % PINNED_EVERY:
             return replace(invocation, node=self._successor({pin.node for pin in pins}))
         pin = min(pins, key=lambda each: each.writes)
         pin.writes += 1
@@ -223,7 +227,7 @@ def _backoff(answer: CallResult, former_s: float) -> float:
 WINDOW_S = 0.5
 
 BUSY = 0.9
-"""The thread is saturated if it runs, or waits for a CPU, for this fraction of a measurement window."""
+"""The clients' thread is saturated if it is running or runnable for this fraction of a measurement window."""
 
 REACHED = 0.9
 """The clients count as keeping up if they make this fraction of the calls that the requested rate implies."""
@@ -235,7 +239,7 @@ _SCHEDULER = Path("/proc/thread-self/schedstat")
 
 
 class Usage(Struct, frozen=True, kw_only=True):
-    """The clients' calls during an interval, and how long their thread ran and waited for a CPU."""
+    """The number of calls in an interval, the CPU time of the clients' thread, and its time waiting for a CPU."""
 
     seconds: float
     calls: int
@@ -273,6 +277,6 @@ async def watch(run: RunContext, runner: ClientRunner) -> None:
 def _read(runner: ClientRunner) -> Usage:
     try:
         queued_s = int(_SCHEDULER.read_text().split()[1]) / 1e9
-    except OSError:  # not every kernel counts this
+    except OSError:  # not every kernel provides scheduler statistics
         queued_s = 0.0
     return Usage(seconds=time.monotonic(), calls=runner.calls, cpu_s=time.thread_time(), queued_s=queued_s)

@@ -33,7 +33,7 @@ async def wait_for(run: RunContext, targets: Targets, condition: Condition) -> N
 
 
 def meets(run: RunContext, precondition: Precondition, injection: Injection) -> bool:
-    """Return whether the wait for a fault's precondition can end, because it is met or can never be met."""
+    """Return whether to stop waiting for a fault's precondition: either it is met, or it can never be met."""
     observed = step_preconditions.Observed(run.injections.injections, run.writes.values(), run.samples)
     fact = step_preconditions.evaluate(
         precondition, injection, observed, run.clock.now_ns(), during=injection.injected_ns is not None
@@ -42,7 +42,7 @@ def meets(run: RunContext, precondition: Precondition, injection: Injection) -> 
 
 
 async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
-    """Wait until no node other than the last primary is down, and the logs of all replicas can be compared."""
+    """Wait until all nodes except the last known primary are up, and every replica reports its log position."""
     while True:
         if await run.world.down() <= {targets.primary}:
             with contextlib.suppress(NodeError):
@@ -52,7 +52,7 @@ async def _replicas_recovered(run: RunContext, targets: Targets) -> None:
 
 
 async def _new_primary(targets: Targets) -> None:
-    """Wait for a new primary. An old primary that still reports its role in an older epoch does not count."""
+    """Wait for a new primary. A node that still claims to be the primary of an older epoch does not count."""
     former, epoch = targets.primary, targets.epoch
     while True:
         for node, status in (await targets.statuses()).items():

@@ -45,14 +45,14 @@ SETTLE_S = 0.05
 """After the clients have been paused, the nodes get at least this long to finish their flushes."""
 
 OVERDUE = 5
-"""A write is overdue once it has taken this many times as long as usual."""
+"""A write is overdue once it has taken this many times the median write latency."""
 
 
 class Traffic:
-    """Tracks the clients' calls. Before each call, a worker awaits `allowed` and then calls `begin`.
+    """Tracks the clients' calls. Before each call, a client awaits `allowed` and then calls `begin`.
 
-    If a fault blocks the calls in progress, all clients wait for replies, and no write is invoked during the
-    fault. To avoid this, a scenario can pause the clients while the fault is being injected.
+    A fault may block every call in progress. All clients then wait for replies, and none invokes a new write while
+    the fault is active. To avoid this, a scenario can pause the clients until the fault has been injected.
     """
 
     def __init__(self) -> None:
@@ -81,7 +81,7 @@ class Traffic:
 
     @contextlib.asynccontextmanager
     async def rest(self, at_most_s: float) -> AsyncIterator[None]:
-        """Pause the clients during the block. First wait up to `at_most_s` for the calls in progress to end."""
+        """Pause the clients inside the `with` block. On entry, wait up to `at_most_s` for running calls to end."""
         self._rests += 1
         self.allowed.clear()
         try:
@@ -101,7 +101,8 @@ class Traffic:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(at_most_s):
                 await self._wrote.wait()
-                # Sleep several times, because one long sleep could elapse entirely while the host is stalled.
+                # Use several short sleeps. If the host froze, one long sleep could end before the write had any
+                # time to complete.
                 for _ in range(OVERDUE):
                     await asyncio.sleep(self._usual_s)
 
@@ -114,7 +115,7 @@ QUICK_S = 5.0
 """After an interrupt, each remaining phase (recovery, final reads, fetching logs) is limited to this time."""
 
 RECENT_WRITES = 50_000
-"""How many recent writes are read back from a promoted node. The limit bounds the cost of a promotion."""
+"""After a promotion, at most this many recent writes are read back from the new primary, to limit the delay."""
 
 T = TypeVar("T")
 
@@ -186,13 +187,13 @@ class RunContext:
         self.recovery_writes: deque[Invocation] = deque()
         self.last_writes: deque[Invocation] = deque()
         self.written: deque[str] = deque(maxlen=RECENT_WRITES)
-        """The keys of the latest acknowledged writes. Empty in a simulation."""
+        """The keys of the most recent acknowledged writes. They are not recorded in a simulation."""
         self.sampled: dict[str, NodeStatus | None] = {}
         """The latest sampled status of each node, or None for a node that did not answer."""
         self.has_preconditions = any(step.before or step.during for step in self.scenario.faults)
         self.writes: dict[int, Operation] = {}
         self.samples: list[StatusSample] = []
-        """All status samples. These and `writes` are kept only if a fault has preconditions."""
+        """All status samples. `samples` and `writes` are filled only if a fault has preconditions."""
         self.readable: set[str] = set()
         """The nodes that have answered all final reads."""
         self.rejoined_late = False
@@ -210,13 +211,13 @@ class RunContext:
 
     @property
     def observed(self) -> bool:
-        """Whether the harness polls the nodes. It does not in a simulation, where polling changes the history."""
+        """Whether the harness polls the nodes. It does not in a simulation, where polling would alter the run."""
         return not self.simulated
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""
         self.spool, origin = spool, self.clock.origin
-        # Cap the size of the nodes' event reports only if the checkers can fall back on status samples.
+        # Limit the size of the nodes' event logs only if status is polled, so that the checkers have a fallback.
         machines = tuple(self.cluster.machines)
         self.evidence.start(
             spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed
@@ -237,7 +238,7 @@ class RunContext:
             state.seconds = {**state.seconds, name: state.seconds.get(name, 0.0) + loop.time() - began}
 
     async def with_grace(self, work: Coroutine[Any, Any, T]) -> T:
-        """Await `work`. Raises Interrupted at a second interrupt, or `QUICK_S` seconds after the first."""
+        """Await `work`. Raises Interrupted `QUICK_S` seconds after a first Ctrl-C, or at once after a second."""
         return await unless(self.interrupts.patience(QUICK_S), work)
 
     def fail(self, error: Exception) -> None:

@@ -52,7 +52,7 @@ def test_a_plugin_is_loaded_from_a_file_and_load_errors_name_the_file(
     for _ in range(2):
         with pytest.raises(PluginError, match=r"bad.py cannot be imported: ZeroDivisionError"):
             plugins.lookup("acked.systems", "./bad.py:Mine")
-    with pytest.raises(UsageError, match=r"name the system in it, too, like \./mine.py:Mine"):
+    with pytest.raises(UsageError, match=r"add the name of the system class, as in \./mine.py:Mine"):
         plugins.lookup("acked.systems", "./mine.py")
 
 

@@ -56,7 +56,7 @@ class Timeline(Struct, frozen=True, kw_only=True):
     details: str
     """The lanes (`tracks`) and the individually described operations, as zlib-compressed JSON in Base64."""
     counts: str
-    """The counts of the remaining operations, compressed and encoded in the same way."""
+    """A histogram of all other operations, compressed with zlib and encoded in Base64."""
 
     @property
     def looks(self) -> set[str]:
@@ -65,7 +65,7 @@ class Timeline(Struct, frozen=True, kw_only=True):
 
     @property
     def entries(self) -> list[tuple[Track, TrackSpan]]:
-        """All spans that end within the visible time range, each with its lane, sorted by start time."""
+        """The periods and instants of all lanes in the visible time range, each with its lane, sorted by time."""
         found = [(track, each) for track in self.tracks for each in (*track.moments, *track.periods)]
         inside = (entry for entry in found if entry[1].until_ns >= self.axis.start_ns)
         return sorted(inside, key=lambda entry: entry[1].from_ns)
@@ -181,7 +181,7 @@ def _timeline(
 
 
 def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
-    """Return a lane with numbered pins that explain the first violation, and one pin for each other violation."""
+    """Return a lane of markers: one per event that led to the first violation, and one per other violation."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
         timed = [
@@ -209,7 +209,7 @@ def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operatio
 
 
 def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
-    """Return the history indices of the operations with these ids."""
+    """Return the indices in `history` of the operations with these ids."""
     found = [each for ids in packed_ids for each in ranges(ids)]
     ids = np.array([op.id for op in history], np.int64)
     begun = np.searchsorted(sorted(each.start for each in found), ids, side="right")
@@ -220,9 +220,10 @@ def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
 def samples(
     reported: Sequence[events.NodeEvent], holders: Sequence[str], ticks_ns: range
 ) -> Iterator[StatusSample]:
-    """Derive status samples from node events: for all nodes at `ticks_ns`, and whenever a node's state changes.
+    """Derive status samples from node events.
 
-    `holders` are the nodes that store data. Any other node is a witness.
+    Every node is sampled at each time in `ticks_ns`, and also whenever its state changes. `holders` are the nodes
+    that store data. Any other node is a witness.
     """
     logs = _Logs(holders)
     both: tuple[Sequence[events.NodeEvent | int], ...] = (reported, ticks_ns)
@@ -276,7 +277,7 @@ class _Logs:
         return self.states[event.node] != before
 
     def sample(self, at_ns: int, node: str) -> StatusSample:
-        """Return a node's state. Its lag is the time between its first missing entry and the newest entry.
+        """Return a node's status. Its lag is how much older its first missing entry is than the newest entry.
 
         An entry that the node has stored but not applied counts as missing once another node has applied it.
         """

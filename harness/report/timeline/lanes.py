@@ -38,7 +38,10 @@ class TrackSpan(Struct, frozen=True, array_like=True):
 
 
 class Track(Struct, frozen=True, kw_only=True):
-    """One lane, whose `kind` is "node", "fault" or "explanation". Its periods and moments are sorted by time."""
+    """One horizontal lane. `kind` is "node", "fault" or "explanation" (the events that led to a violation).
+
+    `periods` and `moments` are sorted by time.
+    """
 
     kind: str
     name: str
@@ -119,7 +122,8 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
-    # A "deleted" label lasts until the node's next change. Ignore the change of epoch that follows every deletion.
+    # A "deleted" label lasts until the node's state next changes. A node enters a new epoch right after every
+    # deletion, so that change is ignored. Otherwise the label would disappear at once.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
     changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (
@@ -154,7 +158,7 @@ def _role(sample: StatusSample) -> tuple[str, str]:
 
 
 def _periods(states: Sequence[tuple[int, str, str]], end_ns: int) -> list[TrackSpan]:
-    """Convert (time, CSS class, label) changes into periods. An empty class leaves a gap."""
+    """Convert a sequence of (time, CSS class, label) into periods. An empty class leaves a gap."""
     changes = [next(same) for _, same in groupby(states, key=lambda state: state[1:])]
     return [
         TrackSpan(at_ns, until_ns, look, label)
@@ -237,7 +241,7 @@ def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:
 
 
 def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
-    """Merge overlapping periods into one sequence. Of two equally severe periods, the one listed first is used."""
+    """Flatten overlapping periods into one sequence. The most severe condition wins, and then the first listed."""
     edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
     active, states = set[int](), []
     for at_ns, together in groupby(edges, key=lambda edge: edge[0]):

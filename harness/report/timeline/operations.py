@@ -22,7 +22,7 @@ from harness.text import quoted
 Ints = NDArray[np.int64]
 
 LAYERS = {"ok": "acknowledged", "lost": "acknowledged and lost", "info": "unknown", "fail": "failed"}
-"""The outcomes in the order in which the bars stack them."""
+"""The label of each outcome, in the order in which the throughput chart stacks the outcomes."""
 
 KEPT, LOST, UNKNOWN, FAILED = range(len(LAYERS))
 
@@ -44,7 +44,7 @@ class PlottedOperations(Struct, frozen=True, kw_only=True):
     """The plot coordinates of a history. Each array has one element per operation."""
 
     at_ns: Ints
-    """The time of the response, or of the call if there was no response."""
+    """The time of the response, or of the invocation if there was no response."""
     took_ns: Ints
     """The latency, or -1 if there was no response."""
     layer: Ints
@@ -110,7 +110,7 @@ def select_detailed(
 
 
 def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
-    """Return all operation indices, sorted by the number of operations between each and the nearest given time."""
+    """Return all operation indices, sorted by distance from the nearest given time, counted in operations."""
     by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
     after = np.searchsorted(moments, places)
@@ -119,11 +119,12 @@ def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
 
 
 def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, int, bytes]:
-    """Build a histogram of the operations that are not in `without`, with time slices as short as space allows.
+    """Build a histogram of the operations not in `without`, with the shortest time slices that fit the size limit.
 
     Returns the start of the first slice, the slice length (a power of ten), and a zlib-compressed table. The table
     has four 32-bit columns: the number of slices since the previous row, the `series`, the latency level (0 for no
-    response), and the count. The bytes of each column are grouped by significance, which compresses better.
+    response), and the count. To compress better, each column is stored as the lowest bytes of all its values, then
+    the second-lowest bytes, and so on.
     """
     at_ns, took_ns, series = (
         np.delete(each, without) for each in (plotted.at_ns, plotted.took_ns, plotted.series)
@@ -150,7 +151,7 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
 
 
 def _describe(op: Operation) -> str:
-    """Return the call with its result, the id, the process and the node, separated by tabs."""
+    """Return four tab-separated fields: the operation and its result, its id, its process and its node."""
     words = [op.f, _values(op.args, 3)]
     if op.value is not None:
         words += ("→", _value(op.value, 3))

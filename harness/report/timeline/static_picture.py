@@ -13,7 +13,7 @@ from harness.report.timeline.operations import LAYERS, LOST, PlottedOperations
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
-"""The resolution of the picture. Points or periods of one style that share a grid position are drawn once."""
+"""The size of the picture's grid. Shapes of the same style in the same grid cell are drawn once."""
 
 LEAST_LAG_NS = 300_000_000
 """The lag axis extends at least to this value, so that a healthy replica's line looks flat."""
@@ -31,7 +31,7 @@ class TimeAxis(Struct, frozen=True, kw_only=True):
         return round(min(100.0, max(0.0, 100 * (at_ns - self.start_ns) / (self.end_ns - self.start_ns))), 2)
 
     def ticks(self) -> range:
-        """Return a few round times at which to label the axis."""
+        """Return the times of the axis labels, which are a few round numbers."""
         step = int(_round_step(max(1, (self.end_ns - self.start_ns) / 6)))
         return range(self.start_ns + -self.start_ns % step, self.end_ns + 1, step)
 
@@ -93,7 +93,7 @@ def rates(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
 
 
 def decades(plotted: PlottedOperations) -> tuple[int, int]:
-    """Return the powers of ten that bound the latency axis. The fastest 0.1% of operations may lie below it."""
+    """Return the exponents of ten at both ends of the latency axis. The fastest 0.1% of operations may not fit."""
     took_ns = plotted.took_ns[plotted.took_ns > 0]
     if not len(took_ns):
         return 0, 2
@@ -156,6 +156,6 @@ def _scale(most: float, steps: int) -> list[float]:
 
 
 def _round_step(least: float) -> float:
-    """Return the smallest of 1, 2 and 5 times a power of ten that is at least `least`."""
+    """Round up to the next number in the series 1, 2, 5, 10, 20, 50, and so on."""
     power = 10.0 ** math.floor(math.log10(least))
     return next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= least)

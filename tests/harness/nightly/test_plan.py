@@ -204,7 +204,7 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
         (
             "generated: all",
             "budget: 1h",
-            "plan.yaml:3:.*matrix.0.generated: an entry has `scenarios` or `generated`",
+            "plan.yaml:3:.*matrix.0.generated: an entry cannot have both `scenarios` and `generated`",
         ),
         (
             "}\n- {generated: [kill, kil]",

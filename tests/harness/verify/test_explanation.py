@@ -87,7 +87,7 @@ def test_each_loss_names_its_setting_and_runs_again_with_all_changes(tmp_path):
         (PASSED, "tried   0 of 9 writes lost; median latency"),
         (LOST, "tried   still 7 of 9 writes lost"),
         ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "tried   no evidence that it helps"),
-        (None, "untried no run has tried"),
+        (None, "untried the change has not been tested"),
     ],
 )
 def test_only_a_run_that_passed_shows_that_a_fix_helps(tmp_path, trial, line):

@@ -124,7 +124,10 @@ def test_a_repeated_node_event_is_marked_once_and_a_long_one_is_shortened():
         elected("n1", 1, 2),
     ]
     waits, wins = lanes.of_node("n1", lanes.NodeFacts(reported=reported), (), 10 * S).moments
-    assert (len(waits.detail), wins.detail) == (200, "n1 PRIMARY of epoch 2 (election; heard n1, n2, n3)")
+    assert (len(waits.detail), wins.detail) == (
+        200,
+        "n1 PRIMARY of epoch 2 (election; compared the logs of n1, n2, n3)",
+    )
 
 
 def test_a_long_run_keeps_the_peak_of_the_lag():

@@ -45,13 +45,13 @@ class FaultCoordinator:
             if self._holds[name]:
                 return False
             if isinstance(machine, PowerControl) and not await machine.powered():
-                raise NodeError(f"{name} is off, though no fault keeps it off: the system cannot be started")
+                raise NodeError(f"cannot start {name}: it is powered off, although no fault keeps it off")
             if not await self.runs(name):
                 await self.system.start(machine)
             return True
 
     async def runs(self, name: str) -> bool:
-        """Return whether a database process runs on a node. A coordinator such as etcd does not count."""
+        """Return whether a database process runs on a node. A coordination service such as etcd does not count."""
         return bool(await database_pids(self.system, self.cluster.machines[name]))
 
     async def down(self) -> frozenset[str]:

@@ -1,8 +1,9 @@
 """Reads every written key from every node at the end of a run, and records the results in the history.
 
-A node may reply that the data does not exist, for example because its table is gone. A misconfigured client would
-get the same reply. The reply is therefore recorded as an empty read only if the node repeats it for each key, and
-the client is known to be configured correctly (`proven`), for example because an earlier read found data.
+A node may reply that the data does not exist, for example because its table is gone. However, a misconfigured
+client would get the same reply. Such a reply is therefore recorded as an empty read only if the node repeats it
+for each key and `proven` is true. `proven` means that the client is known to be configured correctly, for example
+because an earlier read found data.
 """
 
 import asyncio
@@ -30,7 +31,7 @@ READ_S = 5.0
 """The minimum timeout of a final read."""
 
 DAMAGE_LINES = 10
-"""How many lines of output are kept when the system's own tool finds damage in a node's files."""
+"""The number of output lines to keep when the database's integrity check finds damage in a node's files."""
 
 
 async def read(run: RunContext) -> None:
@@ -40,7 +41,7 @@ async def read(run: RunContext) -> None:
     state = run.state
     with run.phase("read"):
         keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
-        # An earlier successful write also shows that the client is configured correctly.
+        # If recovery failed because the primary's data is missing, the client is not to blame: it wrote earlier.
         proven = proven or (state.recovered is False and state.final_primary is not None)
         reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
         failures = await run.with_grace(reads)
@@ -49,7 +50,7 @@ async def read(run: RunContext) -> None:
     run.mark_inconclusive(*filter(None, failures))
     if state.final_primary not in (None, primary):
         run.mark_inconclusive(
-            f"the primary was {state.final_primary}, and after the final reads {primary or 'nobody'}"
+            f"the primary changed from {state.final_primary} to {primary or 'no node'} during the final reads"
         )
         state.final_primary, state.settled = None, False
 
@@ -102,7 +103,7 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
         for invocation in run.workload.final_reads(keys, node):
             answer = await _read(invocation, session)
             if answer.absent and invocation.f == "peek":
-                # One missing key fails the whole batch, so ask for each key separately.
+                # `peek` reads several keys and fails if any is missing, so read each key separately.
                 missing += (replace(invocation, args=((key,),)) for key in invocation.args[0])
             elif answer.outcome is not Outcome.OK:
                 return f"the final reads of {node} failed: {answer.error}"
@@ -111,7 +112,7 @@ async def _read_node(run: RunContext, keys: tuple[str, ...], node: str, *, prove
 
 
 async def _read(invocation: Invocation, session: Session, *, nothing: Reply | None = None) -> CallResult:
-    """Retry a read until the node returns data or replies that none exists. Otherwise return the last error."""
+    """Retry a read until the node returns data or replies that none exists. Return the last attempt's result."""
     loop = asyncio.get_running_loop()
     end, attempts = loop.time() + PATIENCE_S, 1
     answer = await session.perform(invocation, nothing=nothing)

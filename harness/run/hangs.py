@@ -1,7 +1,8 @@
 """Detects database drivers that hang, so that they neither block the run nor look like a failed server.
 
-Every timeout works by canceling a call to the system's adapter. Some drivers never return from a canceled call.
-Others keep a lock or a partly read reply, so that every later call times out and a healthy cluster seems down.
+Acked reaches a database through an adapter, and enforces timeouts by canceling calls to that adapter. Some drivers
+never return from a canceled call. Others are left with a held lock or a partly read reply, so that every later
+call times out and a healthy cluster seems to be down.
 """
 
 import asyncio
@@ -40,7 +41,7 @@ class Watchdog:
         self._cancelled: dict[asyncio.Future[Any], str] = {}
 
     def guard(self, system: System) -> None:
-        """Route the adapter's public coroutine methods through `call`. `route` is already monitored elsewhere."""
+        """Wrap the adapter's public async methods in `call`, except for `route`, which is monitored elsewhere."""
         for name, function in inspect.getmembers(type(system), inspect.iscoroutinefunction):
             if not name.startswith("_") and name != "route" and function is not vars(System).get(name):
                 method = getattr(system, name)
@@ -59,7 +60,7 @@ class Watchdog:
         return task.result()
 
     def expect_end(self, name: str, task: "asyncio.Future[Any]") -> None:
-        """Register a task that was canceled while calling the method `name`, for `require_ended` to check."""
+        """Register a task that was canceled during the adapter method `name`. `require_ended` checks it later."""
         self._cancelled[task] = name
         task.add_done_callback(self._forget)
 
@@ -83,10 +84,11 @@ class Watchdog:
 async def check_status_timeouts(
     system: System, cluster: Cluster, nodes: Sequence[str], readable: Collection[str]
 ) -> None:
-    """Raise PluginError if the adapter's `status` method keeps timing out through its own fault. May kill servers.
+    """Raise PluginError if a bug in the adapter makes its `status` method keep timing out. May kill servers.
 
-    The adapter is at fault if a new client could read the node (it is in `readable`). It is also at fault if
-    `status` still times out after the server is killed, because the kernel then resets or refuses all connections.
+    A timeout is the adapter's bug if the node is in `readable`, which means that a new client could read from it.
+    The same is true if `status` still times out after the server is killed, because a connection to a killed
+    server fails immediately.
     """
     silent = await together(_keeps_timing_out(system, node) for node in nodes)
     for node in itertools.compress(nodes, silent):

@@ -43,7 +43,7 @@ class Interrupts:
             raise KeyboardInterrupt
 
     async def patience(self, quick_s: float) -> None:
-        """Wait until `quick_s` seconds after the first signal, or until the second signal if that is earlier."""
+        """Wait for the first signal. Then wait for the second signal, but for at most `quick_s` seconds."""
         await self.stop.wait()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self.abort.wait(), quick_s)
@@ -61,8 +61,8 @@ class Interrupts:
 async def unless(cue: Coroutine[Any, Any, object], work: Coroutine[Any, Any, T]) -> T:
     """Return the result of `work`. If `cue` returns first, cancel `work` and raise Interrupted.
 
-    If the caller is cancelled, `work` is cancelled and awaited. An error that `work` raises while being cancelled
-    becomes the `__cause__` of the exception. `work` never starts if `cue` returns immediately.
+    `work` never starts if `cue` returns immediately. If the caller is cancelled, `work` is cancelled and awaited.
+    If `work` raises an error while being cancelled, that error is chained to the Interrupted or CancelledError.
     """
     watch = asyncio.ensure_future(cue)
     task: asyncio.Future[T] | None = None

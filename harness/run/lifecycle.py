@@ -1,11 +1,11 @@
 """Executes a run by calling its phases in order: up, start, run, heal, recover, read, logs, check, down.
 
-A scenario can request a final power cut. If the run has passed so far, all nodes then lose power after the reads,
-and the phases `recover` and `read` are repeated.
+A scenario can request a final power cut. In that case, if the run has passed up to the end of the `read` phase,
+all nodes lose power, and the phases `recover` and `read` are repeated.
 
 Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
 first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
-interrupt, or if an unrelated server takes one of the system's ports, it only heals and tears down.
+interrupt, or if an unrelated server takes one of the database's ports, the run only heals and tears down.
 """
 
 import asyncio
@@ -46,9 +46,9 @@ def perform(
     observer: Observer | None = None,
     steering: socket.socket | None = None,
 ) -> RunResult:
-    """Run the scenario of a new recording, on the event loop that its backend needs.
+    """Run `recording.scenario` on a new event loop, and record the run in `recording.directory`.
 
-    The recording's directory must exist, and the caller must have called `enter` on the backend.
+    That directory must exist, and the caller must have called `enter` on the scenario's backend.
     """
     scenario = recording.scenario
     backend = assembly.backend(scenario, hosts)
@@ -73,7 +73,7 @@ def perform(
 
 
 def on_loop_of(backend: Backend, main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on a new event loop that suits a backend."""
+    """Run a coroutine on a new event loop. If the backend provides its own type of loop, use that type."""
     if plugins.implements(backend, Backend.new_event_loop):
         with asyncio.Runner(loop_factory=backend.new_event_loop) as runner:
             return runner.run(main)
@@ -88,7 +88,7 @@ async def execute(run: RunContext) -> RunResult:
     """Execute all phases and return the result.
 
     An error during the run gives the verdict `error`, unless a violation was found. Raises UsageError or
-    DirectoryError if the directory is not writable at the start. A canceled run still heals and tears down.
+    DirectoryError if the run's directory is not writable at the start. A canceled run still heals and tears down.
     """
     files.write_json(run.directory / SCENARIO_FILE, run.scenario)
     if not phases.check_capabilities(run):
@@ -162,7 +162,8 @@ async def _recover_and_read(run: RunContext) -> None:
 async def _passes_so_far(run: RunContext) -> bool:
     """Return whether the run would pass if it ended now.
 
-    The final power cut could hide an earlier violation, because it may permit a loss or restart a stuck node.
+    The final power cut is skipped otherwise, because it could hide a violation: a write that was already lost
+    might be attributed to the power cut, and a stuck node would be restarted.
     """
     if run.interrupts.stop.is_set() or run.state.error:
         return False
@@ -181,8 +182,8 @@ async def _passes_so_far(run: RunContext) -> bool:
 async def _until_clients_stop(run: RunContext, stack: contextlib.ExitStack) -> None:
     """Start the machines and the system, and run the clients.
 
-    The user's environment variables are hidden until `stack` closes. They are still visible during `up`, because
-    logging in to the machines may need them.
+    The user's environment variables are hidden from the end of the `up` phase until `stack` closes. They are not
+    hidden earlier, because logging in to the machines may need them.
     """
     generator = phases.reserve_writes(run)
     await phases.up(run)
@@ -201,7 +202,7 @@ async def _machine_lost(cluster: DetectsUnreachableMachines) -> None:
 def _recording_errors(run: RunContext) -> Iterator[None]:
     """Record an error or an interrupt instead of raising it, so that the next phase still runs."""
     try:
-        with refuse_stray_cancellation("a part of the run"):
+        with refuse_stray_cancellation("a phase of the run"):
             yield
     except Interrupted as interrupted:
         run.state.interrupted = True
@@ -213,16 +214,16 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Run the background tasks: status sampling, CPU starvation detection, and the stand-in for an operator."""
+    """Run background tasks that sample node status, detect CPU starvation, and act as a human operator would."""
     preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
     if not (run.observed or any(each.sampled for each in preconditions)):
         yield
         return
     samples = progress.sample(run, spool.open(run.directory / STATUS_FILE))
-    tasks = {"the samples of the nodes' status": asyncio.create_task(samples)}
+    tasks = {"status sampling": asyncio.create_task(samples)}
     if not run.simulated:
         starved = starvation.watch(run.clock, spool.open(run.directory / starvation.FILE))
-        tasks["the watch for starvation"] = asyncio.create_task(starved)
+        tasks["CPU starvation detection"] = asyncio.create_task(starved)
         tasks["the operator"] = asyncio.create_task(recovery.run_on_call_operator(run))
     try:
         yield
@@ -253,7 +254,7 @@ def _analyze(run: RunContext) -> RunResult:
 async def _tear_down(run: RunContext) -> tuple[str, ...]:
     """Heal, disconnect and stop the machines. Errors are returned as warnings and do not change the verdict."""
     try:
-        with refuse_stray_cancellation("the end of the machines"):
+        with refuse_stray_cancellation("the teardown of the machines"):
             async with contextlib.AsyncExitStack() as afterwards:
                 afterwards.push_async_callback(phases.down, run)
                 afterwards.push_async_callback(phases.disconnect, run.system)

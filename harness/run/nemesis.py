@@ -1,11 +1,12 @@
 """The nemesis, which injects and heals the faults of a scenario at their planned times.
 
-Each step of the fault plan becomes one injection that runs in its own task, so faults can overlap. Once an
-injection has begun, its fault is always healed, even after an error or an interrupt. An error in a fault does not
-stop the run. It is recorded in the injection, which then does not count as having taken effect.
+A fault plan is a list of steps. Each step injects one fault, and is recorded as an `Injection`. The steps run in
+separate tasks, so faults can overlap. Once an injection has begun, its fault is always healed, even after an error
+or an interrupt. An error in a fault is recorded and does not stop the run, but that fault does not count as having
+taken effect.
 
 On slow backends, and in plans that wait for conditions, one step can take so long that later steps would overtake
-it. In those runs, `StepOrder` stops the scenario's clock while a step injects, heals, or waits for a condition.
+it. In those runs, `StepOrder` postpones the later steps until the slow step has finished.
 """
 
 import asyncio
@@ -72,7 +73,7 @@ class FaultSchedule:
     meets: Callable[[Precondition, Injection], bool] | None = None
     """Returns whether an injection can stop waiting for a precondition."""
     rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
-    """Pauses the clients while a fault is being injected, if its step sets `quiet`."""
+    """Pauses the clients during an injection whose step sets `quiet`."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -101,14 +102,14 @@ class FaultSchedule:
                 await self._injected[id_].wait()
 
     async def reach(self, at_s: float) -> None:
-        """Wait for the injections planned before `at_s`. If `StepOrder` is in use, wait for such heals too."""
+        """Wait for the injections planned before `at_s`. With `StepOrder`, also wait for the heals before it."""
         await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
 
     async def heal_all(self) -> None:
         """Start no more faults, and heal all active faults concurrently.
 
-        An injection in progress finishes first, unless `interrupt` cancels it. If the caller is cancelled, the
-        healing continues, and a second call waits for it.
+        An injection in progress finishes first, unless `interrupt` cancels it. If the caller is cancelled, healing
+        continues in the background. Call this method again to wait for it to finish.
         """
         self._ending.set()
         if self._tasks:
@@ -203,7 +204,7 @@ class FaultSchedule:
     async def _await_preconditions(
         self, preconditions: tuple[Precondition, ...], step: FaultStep, injection: Injection
     ) -> None:
-        """Wait a limited time for preconditions. Continue even if they are unmet, as a violation may show up."""
+        """Wait a limited time for preconditions. If they stay unmet, go on: the run may still find a violation."""
         end_ns = self.clock.now_ns() + step.bound_s(preconditions) * 1e9
         while self.meets and self.clock.now_ns() < end_ns:
             if all(self.meets(each, injection) for each in preconditions if each.awaited):
@@ -330,12 +331,12 @@ def _never_injected(injection: Injection, why: str) -> Injection:
 
 
 def _heal_at_s(step: FaultStep) -> float:
-    """Return the planned time of a heal, made slightly early so that it precedes a step at the same time."""
+    """Return when to heal a step's fault. It is slightly early, to precede an injection planned for that time."""
     return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
 def _without_spared(injection: Injection) -> Injection:
-    """Move the nodes on which the fault had no effect from `targets` to `spared`. Add other affected nodes."""
+    """Move the targets on which the fault had no effect to `spared`. Add other affected nodes to `targets`."""
     nodes = {evidence.node for evidence in injection.injected if evidence.idle}
     spared = tuple(node for node in injection.targets if node in nodes or None in nodes)
     affected = dict.fromkeys(
@@ -370,7 +371,7 @@ class StepOrder:
         self._origin_s = self._loop.time() - now_s
 
     async def reach(self, at_s: float) -> None:
-        """Wait until all earlier actions have ended, and then for the planned gap between them and `at_s`."""
+        """Wait until all actions planned before `at_s` have ended, and then until `at_s` plus their delay."""
         for action, planned_s in self._moments.items():
             if planned_s < at_s:
                 await self._ended[action].wait()

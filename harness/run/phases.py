@@ -1,4 +1,4 @@
-"""The phases of a run, with one function for each. `recovery` and `final_reads` contain two more phases."""
+"""The phases of a run, with one function for each. Two more are in the modules `recovery` and `final_reads`."""
 
 import asyncio
 import contextlib
@@ -43,13 +43,13 @@ def check_capabilities(run: RunContext) -> bool:
     )
     if run.final_plan and plugins.implements(run.system, System.open_copy):
         run.state.skipped = (
-            f"final_power_cut needs replicas that can be read in place, unlike {run.system.name}'s"
+            f"final_power_cut must read from running replicas, which {run.system.name} does not support"
         )
     return run.state.skipped is None
 
 
 def reserve_writes(run: RunContext) -> Generator:
-    """Take the harness's own writes from the workload, and return the remaining operations for the clients."""
+    """Reserve some of the workload's writes for readiness checks, and return the rest for the clients."""
     generator = run.workload.generator(run.nodes, seed=derive(run.scenario.seed, "workload"))
     for reserved in (run.first_writes, run.recovery_writes, run.last_writes):
         writes, generator = reserve(run.workload, generator, MOST_ATTEMPTS)
@@ -105,7 +105,7 @@ async def _start(run: RunContext) -> None:
         try:
             run.state.settings = run.mask.record(tuple(await system.settings(primary)))
         except NodeError as error:
-            run.warn(f"{primary} did not show its settings: {error}")
+            run.warn(f"{primary} did not report its settings: {error}")
         files.write_json(
             run.directory / CONTRACT_FILE, {"contract": system.contract(), "timeouts": system.timeouts}
         )
@@ -120,7 +120,7 @@ async def _first_write(run: RunContext, session: Session) -> str:
             await together(run.system.start(machine) for machine in run.cluster.machines.values())
             await run.system.form()
             formed = True
-            if not run.simulated:  # an extra request would change the history that a seed produces
+            if not run.simulated:  # in a simulation, an extra request would change the run's history
                 await wait_for_roles(run.system)
     except TimeoutError as error:
         why = f"starting took more than {ready_s:g} s" if limit.expired() else str(error) or "timed out"
@@ -150,7 +150,8 @@ async def run_clients(run: RunContext, generator: Generator) -> None:
         state.started_ns, state.cut_short = run.clock.now_ns(), True
         run.started.set()
         schedule.start(state.started_ns)
-        if (overtime_s or not run.simulated) and not run.steering:  # hung clients never check the time limit
+        # Hung clients never check the time limit, so a separate task stops them.
+        if (overtime_s or not run.simulated) and not run.steering:
             watchers.append(asyncio.create_task(_stop_after_faults(run, runner, schedule)))
         try:
             work = Steering(run, schedule).steer(runner, run.steering) if run.steering else runner.run()
@@ -206,7 +207,7 @@ async def _find_last_primary(run: RunContext) -> None:
 
 
 async def heal(run: RunContext) -> None:
-    """Heal every fault that is still active. A second interrupt cancels the injections in progress."""
+    """Heal every fault that is still active. A second Ctrl-C cancels any injection that is in progress."""
     while run.schedules:
         watcher = asyncio.create_task(_when(run.interrupts.abort, run.schedules[-1].interrupt))
         try:

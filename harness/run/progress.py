@@ -33,14 +33,14 @@ _MOST_LATENCIES = 2000
 
 @contextlib.contextmanager
 def record_progress(run: Recording, warn: Callable[[str], None]) -> Iterator[Observer]:
-    """Yield an observer that records the run's progress and passes on warnings. May raise DirectoryError."""
+    """Yield an observer that records the run's progress and sends warnings to `warn`. May raise DirectoryError."""
     spool = Spool()
     log = ProgressLog(run, spool.open(run.directory / run_state.PROGRESS_FILE), warn)
     try:
         spool.start()
         yield log
     finally:
-        with contextlib.suppress(DirectoryError):  # the run itself reports a full disk
+        with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
             spool.close()
 
 
@@ -147,7 +147,7 @@ class LagMeter:
     def __init__(self) -> None:
         self._term: tuple[str, int] | None = None
         self._reached: list[tuple[int, int]] = []
-        """Each offset of the current primary, and the time at which the primary first reported it."""
+        """Pairs of a log offset and the time at which the current primary first reported that offset."""
 
     def samples(self, at_ns: int, answers: Mapping[str, NodeStatus | None]) -> Iterator[StatusSample]:
         """Yield a sample for each answer in one round of polling. None means that the node did not answer."""
@@ -191,7 +191,7 @@ def _offset(status: NodeStatus) -> int | None:
 
 
 class ReportedStatus:
-    """Derives status samples from the events that nodes report. Simulations use this instead of polling."""
+    """Derives status samples from the events that nodes print. Simulations use this instead of polling."""
 
     def __init__(self, system: System, data_nodes: Collection[str]) -> None:
         self._system, self._data_nodes = system, data_nodes
@@ -244,7 +244,7 @@ async def sample(run: RunContext, file: LineFile) -> None:
             samples = tuple(meter.samples(began_ns, answers))
             run.observer.on_status(samples)
             run.samples += samples if run.has_preconditions else ()
-            with contextlib.suppress(DirectoryError):  # the history's recorder reports a full disk
+            with contextlib.suppress(DirectoryError):  # a full disk is reported when the history is written
                 for each in samples:
                     file.append(msgspec.json.encode(each))
             await asyncio.sleep(max(0.0, EVERY_S - (run.clock.now_ns() - began_ns) / 1e9))

@@ -28,7 +28,7 @@ STILL_S = 5.0
 
 
 class NodeProgress:
-    """Tracks when each node last made progress. A node that is still loading a copy counts as making progress."""
+    """Tracks when each node last applied log entries. Loading a snapshot also counts as progress."""
 
     def __init__(self, contract: Contract) -> None:
         self._contract = contract
@@ -36,12 +36,12 @@ class NodeProgress:
         self._statuses: Mapping[str, NodeStatus] = {}
         self._joining: set[str] = set()
         self._goal = 0
-        """The primary's offset in the previous round of polling. Without a primary, it is the highest offset."""
+        """The primary's offset in the previous round of polling, or the highest offset if there was no primary."""
         self._highest: dict[str, int] = {}
         self._advanced_s: dict[str, float] = {}
         self._in_step_s: dict[str, float] = {}
         self._able: tuple[str | None, float] = (None, 0.0)
-        """The primary that has enough replicas to acknowledge a write, and since when it has had them."""
+        """The primary, if it has enough replicas to acknowledge a write, and the time when that became true."""
 
     def take(self, statuses: Mapping[str, NodeStatus], now_s: float) -> None:
         """Record the statuses from one round of polling."""
@@ -66,7 +66,7 @@ class NodeProgress:
             self._able = (primary, now_s)
 
     def primary_with_quorum(self, for_s: float) -> str | None:
-        """Return the primary if it and enough replicas for a write have been answering for `for_s` seconds."""
+        """Return the primary if it has had a write quorum of responsive nodes for the last `for_s` seconds."""
         primary, since_s = self._able
         return primary if self._now_s - since_s >= for_s else None
 
@@ -117,14 +117,14 @@ async def write_until_acknowledged(
 ) -> str:
     """Pop and perform `writes` until the primary acknowledges one, and return that primary.
 
-    With `degraded=False`, a write does not count if either its reply or the primary's status says that the system
-    runs with fewer copies than usual. Raises NodeError or DataMissingError after the deadline.
+    The system is *degraded* while it keeps fewer copies than usual. With `degraded=False`, a write does not count
+    if its reply or the primary's status reports this. Raises NodeError or DataMissingError after `deadline_s`.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
     pause_s = max(PAUSE_S, deadline_s / max(1, len(writes)))
     statuses: dict[str, NodeStatus] = {}
-    complaint = "no write was tried: no node was primary"
+    complaint = "no write was attempted, because no node was primary"
     absent_replies: list[str] = []
     while (left_s := end - loop.time()) > 0:
         began = loop.time()
@@ -171,7 +171,7 @@ async def wait_for_copies(run: RunContext, write: Invocation, primary: str, dead
         if not (why := await _why_unseen(run, element, lacking[0])):
             del lacking[0]
         elif asyncio.get_running_loop().time() >= end:
-            run.warn(f"the clients began before {lacking.pop(0)} showed the first write: {why}")
+            run.warn(f"the clients started before the first write was visible on {lacking.pop(0)}: {why}")
         else:
             await asyncio.sleep(PAUSE_S)
 
@@ -196,14 +196,14 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
 async def dead_nodes(run: RunContext) -> tuple[str, ...]:
     """Return the nodes whose server has crashed, and that have no process left that could restart it.
 
-    This only serves to save real time by not waiting for those nodes. In a simulation, the result is empty.
+    Callers use this only to avoid waiting for such nodes. Waiting is free in a simulation, so it returns no nodes.
     """
     died, dead = (
         set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},
         [],
     )
     for node in filter(died.__contains__, run.nodes):
-        with contextlib.suppress(NodeError):  # a machine that is out of reach may return
+        with contextlib.suppress(NodeError):  # an unreachable machine may still be alive
             dead += [] if await run.cluster.machines[node].alive() else [node]
     return tuple(dead)
 
@@ -219,7 +219,7 @@ async def _awaits_operator(run: RunContext, statuses: Mapping[str, NodeStatus]) 
 def _rejection_reason(answer: CallResult, primary: str, status: NodeStatus, *, degraded: bool) -> str | None:
     reply = answer.reply
     if answer.outcome is not Outcome.OK or reply is None:
-        return f"the last write: {answer.error}"
+        return f"the last write failed: {answer.error}"
     if reply.node not in (None, primary):
         return f"the last write was acknowledged by {reply.node}, while {primary} was the primary"
     if reply.degraded and not degraded:
@@ -268,6 +268,6 @@ def _unsettled(statuses: dict[str, NodeStatus], nodes: tuple[str, ...]) -> str |
     applied = {node: status.applied for node, status in statuses.items()}
     if len(set(applied.values())) == 1:
         return None
-    return "the nodes had applied " + ", ".join(
-        f"{node}: {'nothing known' if offset is None else offset}" for node, offset in applied.items()
+    return "the applied offsets differed: " + ", ".join(
+        f"{node}: {'unknown' if offset is None else offset}" for node, offset in applied.items()
     )

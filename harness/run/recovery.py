@@ -1,8 +1,8 @@
-"""The recovery phase, which waits after healing until the system acknowledges writes and its nodes agree.
+"""The recovery phase: after all faults are healed, wait until the system accepts writes and its nodes converge.
 
-If the system does not guarantee to elect a primary by itself, the harness acts as the operator and promotes a
-node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection, but it
-permits no loss: every write that was stored on one of the candidates must survive.
+If the system does not guarantee to elect a primary by itself, the harness acts as a human operator and promotes a
+node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection. Unlike a
+fault, it never justifies losing a write that was stored on any of the nodes that could have been promoted.
 """
 
 import asyncio
@@ -38,11 +38,11 @@ from harness.scenario import assembly
 from harness.scenario.scenario import FaultStep
 
 REACH_S = 10.0
-"""How long the operator waits for a node that does not answer before it compares the remaining nodes."""
+"""How long the operator waits for all nodes to answer before it chooses one to promote."""
 
 _PAUSE_S = 0.2
 _STEERED_IDS = 10_000
-"""The first id for the operator's promotions if another process injects the faults and uses the lower ids."""
+"""The first injection id for promotions in a run whose faults are injected by another process."""
 
 
 async def recover(run: RunContext) -> None:
@@ -72,9 +72,9 @@ async def cut_power(run: RunContext) -> None:
 async def run_on_call_operator(run: RunContext) -> None:
     """Act as an on-call operator: promote the most advanced node if all nodes keep reporting `needs_operator`.
 
-    Nodes whose disks are being replaced are ignored. The operator waits for any other node that does not answer,
-    because it may have the newest data. It also waits for partitions and pauses to end, because the cluster may
-    then regain its quorum. It does nothing after the recovery phase.
+    Nodes whose disks are being replaced are ignored. If any other node does not answer, the operator waits,
+    because that node may have the newest data. The operator also waits for partitions and pauses to end, because
+    the cluster may then regain its quorum. No node is promoted after the recovery phase.
     """
     await run.started.wait()
     loop = asyncio.get_running_loop()
@@ -90,13 +90,13 @@ async def run_on_call_operator(run: RunContext) -> None:
             since_s = loop.time()
         elif loop.time() - since_s >= REACH_S + run.patience_s / 4:
             with contextlib.suppress(NodeError):
-                await _promote_most_advanced(run, nodes, "the quorum is gone, so the cluster starts anew")
+                await _promote_most_advanced(run, nodes, "forced, because the cluster has lost its quorum")
             since_s = loop.time()
         await asyncio.sleep(_PAUSE_S)
 
 
 async def check_adapter_health(run: RunContext) -> None:
-    """Raise PluginError if the system's adapter hangs or has crashed, which would look like a failed recovery.
+    """Raise PluginError if the adapter has hung or crashed, so that this is not reported as a failed recovery.
 
     Call this after the final reads, because it may kill servers.
     """
@@ -131,7 +131,7 @@ async def _recover(run: RunContext) -> None:
                 error.node if isinstance(error, DataMissingError) else None,
             )
             run.mark_inconclusive(str(error))
-    if state.unsettled and not run.simulated:  # a request would change a simulated history
+    if state.unsettled and not run.simulated:  # in a simulation, an extra request would change the history
         run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
 
 
@@ -164,8 +164,8 @@ async def _await_protection(run: RunContext, session: Session, wait_s: float) ->
 async def _settle(run: RunContext, session: Session, wait_s: float) -> Settling:
     """Wait until all nodes have applied the same offset.
 
-    If a node rejoined after the clients had stopped, make one more write. In PostgreSQL, if a base backup is
-    taken while a commit waits for a standby, that commit is invisible on the copy until the next commit.
+    If a node rejoined after the clients had stopped, make one more write. PostgreSQL needs it: if a replica is
+    rebuilt while a commit is waiting for a standby, that commit is invisible on the replica until the next commit.
     """
     dead = await dead_nodes(run)
     settling = await settle(

@@ -1,6 +1,6 @@
 """Starts one server with a user's configuration, and queries its effective settings.
 
-The local backend needs a process of its own, so `ask` runs this module as a child process.
+The local backend must run in a dedicated process, so `ask` runs this module as a child process.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
 
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
-    assert scenario.config is not None, "the question is about a configuration"
+    assert scenario.config is not None, "the scenario must have a configuration"
     request = msgspec.json.encode(_Request(scenario, hosts, str(directory)))
     done = subprocess.run(
         interpreter.command("-m", __name__), input=request, capture_output=True, check=False
@@ -62,7 +62,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     mask = Mask(scenario)
     if done.returncode != 0:
         reason = " | ".join(done.stderr.decode(errors="replace").splitlines()[-3:])
-        raise HarnessError(mask.text(f"the trial of the configuration failed: {reason}"))
+        raise HarnessError(mask.text(f"could not start a server to test the configuration: {reason}"))
     reply = msgspec.json.decode(done.stdout, type=_Reply)
     if not reply.error:
         return replace(scenario.config, answers=reply.answers)
@@ -80,14 +80,14 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    # A reason may end with an option whose value is empty, such as `password='`. Remove the `=`, because `Mask`
-    # would treat all following text as a secret.
+    # A reason may end like `password='`. Remove the `=`, because `Mask`, which hides secrets in messages, would
+    # otherwise hide all the text that follows.
     reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}
     named = (origins[word] for origins in (taken, config.left_out) for word in words if word in origins)
     where = next(named, ", ".join(config.files))
-    return f"{where}: the server refuses that: {reason}"
+    return f"{where}: the server rejects this configuration: {reason}"
 
 
 async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> Sequence[ServerSetting]:

@@ -1,4 +1,4 @@
-"""Performs the calls of one worker, applies their timeout, and records them in the history.
+"""Performs one worker's database calls with a timeout, and records them in the history.
 
 This is the only module that decides the outcome of an operation. A reply is OK, `OperationFailed` is FAIL, and a
 timeout or any other exception is INFO. After INFO, the request may still be in flight. As in Jepsen, the session
@@ -41,7 +41,7 @@ class CallResult(Struct, frozen=True, kw_only=True):
 
 
 class Session:
-    """Performs one call at a time. It takes a new id from `processes` at the start and after each INFO."""
+    """Performs one call at a time. It takes a process id from `processes` at the start and after each INFO."""
 
     def __init__(self, run: RunContext, processes: Iterator[int], timeout_s: float) -> None:
         self.process = next(processes)
@@ -58,7 +58,7 @@ class Session:
 
         If the client raises DoesNotExist and `nothing` is given, the call succeeds with `nothing` as its reply. If
         the caller is cancelled or the session is abandoned, the call stays in the history without a return.
-        Raises UsageError if the client is faulty, and DirectoryError if the history cannot be written.
+        Raises UsageError if the client class has a bug, and DirectoryError if the history cannot be written.
         """
         run, reply, error, absent = self._run, None, None, False
         call_ns = run.clock.now_ns()
@@ -81,7 +81,7 @@ class Session:
         except asyncio.CancelledError:
             if is_being_cancelled():
                 raise
-            outcome, error = Outcome.INFO, "CancelledError: the client gave up by itself"
+            outcome, error = Outcome.INFO, "CancelledError: the client cancelled its own call"
         except Exception as failure:
             outcome = Outcome.INFO
             error = (
@@ -135,13 +135,13 @@ class Session:
                     system.routed_client(self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
-            # Only the harness's own calls need the watchdog. A hung worker's task can simply be abandoned.
+            # The watchdog guards the harness's own calls against hangs. A hung worker is simply abandoned.
             if self.process < 0 and not self._run.simulated:
                 method = partial(self._run.watchdog.call, invocation.f, method)
             reply = await method(*invocation.args)
         if not isinstance(reply, Reply):
             raise UsageError(
-                f"the client's operation {invocation.f!r} answered {type(reply).__name__}, not Reply"
+                f"the client's operation {invocation.f!r} returned {type(reply).__name__}, not Reply"
             )
         return reply
 
@@ -195,8 +195,8 @@ class CallTimer:
     """A cheaper `asyncio.timeout` for consecutive calls. After a timeout, `expired` is true until the next call.
 
     Creating a timer for each call would take a sixth of the CPU time of a write to Redis. With `reuse`, one timer
-    serves many calls, and is rescheduled when it fires before the current deadline. Simulations cannot use
-    `reuse`, because simultaneous calls must time out in the order in which they started.
+    serves many calls: if it fires before the current call's deadline, it is rescheduled. Simulations cannot use
+    `reuse`, because they need calls with the same deadline to time out in the order in which they started.
     """
 
     def __init__(self, timeout_s: float, *, reuse: bool) -> None:

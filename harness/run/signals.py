@@ -1,7 +1,7 @@
 """Handles termination signals for the whole lifetime of the process.
 
-The handler is installed once and never replaced, so no signal can be missed. It forwards each signal to the
-current receiver. The initial receiver raises KeyboardInterrupt, and `set_receiver` replaces it.
+The handler is installed once and never replaced, so no signal can be missed. For each signal, it calls a function,
+the *receiver*. The initial receiver raises KeyboardInterrupt. Use `set_receiver` to choose another.
 """
 
 import signal

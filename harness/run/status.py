@@ -30,7 +30,10 @@ _open = WeakValueDictionary[tuple[int, str], _OpenRequests]()
 async def ask(
     system: System, nodes: tuple[str, ...], *, silent_s: float = STATUS_S, within_s: float = STATUS_S
 ) -> dict[str, NodeStatus]:
-    """Return the status of each node that answers `within_s`, or within `silent_s` after a primary answers."""
+    """Return the status of each node that answers in time.
+
+    Wait at most `within_s` seconds in total, and at most `silent_s` seconds after a primary has answered.
+    """
     loop = asyncio.get_running_loop()
     asked = [asyncio.create_task(_after_sample(system, node)) for node in nodes]
     pending, statuses, end = set(asked), dict[str, NodeStatus](), loop.time() + within_s
@@ -63,7 +66,7 @@ async def describe_status_errors(system: System, nodes: Iterable[str]) -> str:
 async def ask_when_free(system: System, node: str) -> NodeStatus | None:
     """Query a node while no `ask` is in progress, because an adapter may have only one connection to the node."""
     requests = _open.setdefault((id(system), node), _OpenRequests())
-    while requests.asking:  # noqa: ASYNC110 - a sample is not urgent
+    while requests.asking:  # noqa: ASYNC110 - this query is not urgent, so polling is enough
         await asyncio.sleep(_GIVE_WAY_S)
     async with requests.sampling:
         return await _status(system, node)
@@ -130,13 +133,14 @@ async def _difference(system: System, replicas: Mapping[str, NodeStatus], one: s
     if plugins.implements(system, System.compare):
         return await system.compare(one, other)
     if system.contract().copies.replica_storage is Medium.MEMORY:
-        return None  # a replica may have acknowledged more than it has flushed
+        return None  # flushed offsets are not enough, because a replica may hold more data in memory
     return _reached(system, one, replicas[one]) - _reached(system, other, replicas[other])
 
 
 def _reached(system: System, node: str, status: NodeStatus) -> int:
     if status.flushed is None:
         raise NodeError(
-            f"{system.name} cannot report how much {node} has: it has no `compare`, nor `flushed` in its status"
+            f"{system.name} cannot report how much data {node} has: "
+            "its adapter has no `compare` method, and the node's status has no `flushed` offset"
         )
     return max(status.flushed, status.applied or 0)

@@ -48,7 +48,7 @@ class HealRequest(Struct, frozen=True, tag=True):
 
 
 class WaitRequest(Struct, frozen=True, tag=True):
-    """Let the clients work for a time."""
+    """Let the clients run for this many seconds."""
 
     seconds: float
 
@@ -69,7 +69,7 @@ class SteeringReply(Struct, frozen=True, kw_only=True):
 
 
 class Steering:
-    """Serves the requests of one run. Each fault gets its own copy of the empty `schedule`."""
+    """Serves the requests of one run. `schedule` has no faults, and is copied to inject each requested fault."""
 
     def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
         self._run, self._schedule = run, schedule

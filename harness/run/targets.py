@@ -32,12 +32,12 @@ from harness.scenario.scenario import ROLES, numbered_replicas
 from harness.tasks import together
 
 PRIMARY_WAIT_S = 5.0
-"""How long a fault waits for a suitable node, or for the targets of another step."""
+"""How long a fault waits for a suitable node, or for another step of the scenario to resolve its targets."""
 
 ASK_EVERY_S = 0.1
 
 SILENT_S = 0.1
-"""How long to wait for the remaining nodes' statuses once the primary is known. Waiting delays the fault."""
+"""How long to wait for the other nodes' statuses once the primary is known. Waiting delays the fault."""
 
 _PRIMARY = ("primary", "last-primary")
 
@@ -66,8 +66,8 @@ class ResolvedTargets(Struct, frozen=True, kw_only=True):
 class Targets:
     """Resolves the targets of one run. A step of the scenario can name its targets for later steps to reuse.
 
-    `runs` returns whether a node's server is running, and `down` the nodes that faults keep down. `sampled`
-    returns the last known status of each node, and `ruined` the nodes whose disks were damaged or destroyed.
+    The callback `runs` returns whether a node's server is running. `down` returns the nodes that faults keep down.
+    `sampled` returns the last known status of each node. `ruined` returns the nodes with a damaged or wiped disk.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class Targets:
         return statuses
 
     async def resolve(self, target: str | None, draws: Draws, suits: Suits = _anyone) -> ResolvedTargets:
-        """Return the nodes that `target` stands for now. Raises NodeError if none is found in `PRIMARY_WAIT_S`."""
+        """Return the nodes that `target` stands for. Raises NodeError if none is found within `PRIMARY_WAIT_S`."""
         chosen: set[str] = set()
         found = ResolvedTargets(nodes=())
         for part in target.split("+") if target else ():
@@ -160,7 +160,7 @@ class Targets:
         return replace(before, nodes=nodes)
 
     async def _unnamed(self) -> tuple[str, ...]:
-        """Return the data nodes that no step has named, with synchronous replicas first and the primary last."""
+        """Return the data nodes not passed to `bind` so far. Synchronous replicas are first, the primary last."""
         contract, statuses = self._system.contract(), await self.statuses()
         awaited = {
             *contract.copies.required_nodes,
@@ -230,8 +230,8 @@ class Targets:
     async def extremes(self, role: str) -> tuple[str, ...]:
         """Return the most or least advanced replicas, once every running node reports that it is a replica.
 
-        Comparing earlier could be wrong, because the primary may still be sending entries, and a node that does
-        not answer may be ahead.
+        Until then, a comparison could be wrong: a primary may still be sending log entries, and a node that does
+        not answer may be ahead of the others.
         """
         return await _retry(lambda: self._extremes(role))
 
@@ -258,7 +258,7 @@ class Targets:
     async def _successor(self, draws: Draws) -> ResolvedTargets:
         """Return the replica with the longest intact log.
 
-        Raises NodeError unless enough replicas have intact logs to contain every acknowledged write.
+        Raises NodeError if so few replicas have intact logs that an acknowledged write could be missing from all.
         """
         contract, absent = self._system.contract(), {self.primary, *await self._down()}
         statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))

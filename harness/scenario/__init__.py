@@ -1,1 +1,1 @@
-"""Scenarios, which describe runs: their YAML format and validation, and the built-in and generated scenarios."""
+"""A scenario describes a run. This package loads and validates scenarios, and has built-in and generated ones."""

@@ -1,8 +1,8 @@
 """Builds the plugins that a scenario names: its backend, system, workload, faults, checkers and expectations.
 
 The functions raise UsageError for an unknown name, SettingError for an invalid option, and PluginError for any
-other exception in a plugin. A system can also be given as a YAML file of settings for the generic adapter
-`program`.
+other exception in a plugin. A scenario may name a YAML file as its system. That file holds the settings for the
+generic adapter, which is named `program`.
 """
 
 import functools
@@ -33,13 +33,15 @@ def node_names(count: int) -> tuple[str, ...]:
 
 
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
-    """Return the backend. Raises UsageError if it needs more `hosts` than are given, or does not use hosts."""
+    """Return the backend. Raises UsageError if `hosts` are too few, or are given to a backend that uses none."""
     chosen = plugins.make(Backend, scenario.backend)
     if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # the nodes may read files next to it
         chosen.refuse_directory(Path(scenario.system).parent)
     if hosts is None:
         if plugins.implements(chosen, Backend.on_hosts):
-            raise UsageError(f"backend: {scenario.backend} runs on hosts; say which: --nodes-file or --node")
+            raise UsageError(
+                f"backend: {scenario.backend} runs on hosts; name them with --nodes-file or --node"
+            )
         return chosen
     if not plugins.implements(chosen, Backend.on_hosts):
         raise UsageError(
@@ -89,7 +91,7 @@ def patience_s(scenario: Scenario) -> float:
 
 
 def patience_of_run_s(scenario: Scenario) -> float:
-    """Return the total extra time that a slow backend gets, counting five phases per run and two per fault."""
+    """Return the total extra time that a slow backend gets. A run counts as five phases, plus two per fault."""
     return (5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut) * patience_s(scenario)
 
 
@@ -135,7 +137,7 @@ def disk_mb(scenario: Scenario, system: System) -> int:
 
 
 def workload(scenario: Scenario, system: System | None = None) -> Workload:
-    """Build the workload. If a system is given, its clients must have the workload's operations."""
+    """Build the workload. If a system is given, check that its client supports the workload's operations."""
     made = plugins.make(Workload, scenario.workload, scenario.workload_options)
     if made.checkers is not None and not made.checkers:
         raise UsageError(
@@ -144,7 +146,8 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
     if made.least_clients > scenario.clients:
         raise SettingError(
             "clients",
-            f"the calls need {made.least_clients} clients (`by` counts from 0), there are {scenario.clients}",
+            f"the workload needs {made.least_clients} clients (its `by` option numbers them from 0), "
+            f"but the scenario has {scenario.clients}",
         )
     if system is not None and system.client_class is not None:
         lacking = ", ".join(f for f in made.operations if not hasattr(system.client_class, f))
@@ -156,7 +159,7 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
 
 
 def fault(step: FaultStep, system: System | None = None) -> Fault:
-    """Build the fault of one step, and bind it to the system if one is given."""
+    """Build the fault for a step of a scenario, and bind the fault to the system if one is given."""
     made = plugins.make(Fault, step.fault, step.options)
     if system is not None:
         made.bind(system)
@@ -172,7 +175,7 @@ def checker(asked: CheckerSpec) -> Checker:
 
 
 def expectations(expect: Mapping[str, Any]) -> Mapping[str, tuple[Expectation, Any]]:
-    """Return each expectation by name, together with its parsed value."""
+    """Map each name in a scenario's `expect` section to its Expectation plugin and its parsed value."""
     found = {}
     for name, value in expect.items():
         known: Mapping[str, Expectation] = plugins.import_builtin("expectations")
@@ -188,8 +191,8 @@ T = TypeVar("T")
 def build(path: Path, changes: Mapping[str, Any], make: Callable[[Mapping[str, Any]], T]) -> T:
     """Read the settings in a system's YAML file, apply a scenario's `changes`, and call `make` with the result.
 
-    A change replaces a setting, except that two mappings are merged. Raises ScenarioError for an error in the
-    file, and SettingError for an error in the changes.
+    A change replaces a setting, but if both values are mappings, they are merged. Raises ScenarioError for an
+    error in the file, and SettingError for an error in the changes.
     """
     root = yaml_document.read(yaml_document.read_text(path), str(path))
     validator = Validator(root, "a system", path.parent)

@@ -230,7 +230,7 @@ def test_the_heal_fails_if_the_machine_is_gone(make: Callable[..., Fault]) -> No
         world["n1"].on, world["n1"].running = False, set()
         await fault.inject(world, N1)
         for _ in range(2):
-            with pytest.raises(NodeError, match="n1 is off, though no fault keeps it off"):
+            with pytest.raises(NodeError, match="n1: it is powered off, although no fault keeps it off"):
                 await fault.heal(world, N1)
 
     run(scenario)

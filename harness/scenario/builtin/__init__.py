@@ -1,1 +1,1 @@
-"""The scenarios that come with Acked: the matrix, the probe and the known issues."""
+"""The scenarios that come with Acked."""

@@ -5,7 +5,7 @@ timeouts. If the system has no automatic failover, Acked promotes a replica as a
 *preconditions*, such as "clients wrote during the partition". If one is not met, the run is inconclusive.
 
 An *isolated* node cannot reach the other nodes, but clients can still reach it. A *destroyed* node loses both its
-power and its disk before any other fault is healed.
+power and its disk. The scenario's other faults stay active until the node has been destroyed.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -42,14 +42,15 @@ NONE = "none"
 """The baseline, which has no fault."""
 
 WITHOUT_FAULTS = frozenset((PROBE, NONE))
-"""The scenarios in which no node fails. The *probe* only measures which copies an acknowledgment waits for."""
+"""The scenarios in which no node fails. The *probe* only measures which nodes store a write before it is
+acknowledged."""
 
 
 UNSENT_S = 0.15
 """How long the primary is isolated before it loses power, so that it has writes that it has not replicated."""
 
 BLOCKED_S = 40.0
-"""How long to wait for a real database that blocks writes, in case a timeout unknown to Acked unblocks them."""
+"""How long to keep waiting when a real database blocks writes. It may have a timeout that Acked does not know."""
 
 
 FILLING_S = 20
@@ -78,12 +79,12 @@ def _without_lag(contract: Contract) -> str:
     return (
         ""
         if contract.spare or contract.copies.degrades
-        else "no replica can lag, because each write waits for all"
+        else "no replica can lag, because each write waits for all replicas"
     )
 
 
 def usual(offered: Iterable[str]) -> tuple[str, ...]:
-    """Return the default fault scenarios. They omit the baseline, because the probe also runs without failures."""
+    """Return the default fault scenarios. The baseline is omitted, because the probe already serves as one."""
     return tuple(name for name in offered if name != NONE)
 
 
@@ -106,8 +107,8 @@ def _own(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterato
 def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:
     """Return the precondition that clients wrote to the isolated primary, or were blocked for `seconds`.
 
-    A primary that needs no replica should not block. In that case a real database gets extra time to answer, and
-    Acked's reference store must acknowledge a write.
+    If the mode needs no replica to acknowledge a write, the primary should not block. A real database then gets
+    extra time to answer. For the reference store (Acked's own test database), a write must be acknowledged.
     """
     if timing.contract.copies.count > 1:
         return writes_attempted("alone", seconds, "old")
@@ -202,7 +203,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
     slow_s, cut_s = BRIEF_S, 2 * BRIEF_S
     end_s = destroyed_at_s(cut_s + 2 * STEP_GAP_S)
     waits = timing.contract.copies.count > 1
-    # The client of Acked's reference store times out within 1 s, so that store gets a shorter delay.
+    # The reference store gets a shorter flush delay, because its client times out within 1 s.
     delay_s = PENDING_MS / 1000 if timing.real else BRIEF_S
     if spares := waits and timing.contract.spare:
         yield FaultStep(fault="partition", target="spare", at_s=0, for_s=end_s, bind="lag", options=_ISOLATED)
@@ -218,7 +219,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
         bind="slow",
         options={"delay_ms": round(delay_s * 1000)},
     )
-    # Cut the power right after an acknowledgment, because only then is a flush certain to be pending.
+    # Cut the power right after a write is acknowledged, when any delayed flush of that write is still pending.
     yield FaultStep(
         fault="power-cut",
         target="$slow",
@@ -278,7 +279,9 @@ def _flush_fails(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    full_s = 3 * timing.calm_s  # allow time for a log write to fail, since other files may fail first
+    full_s = (
+        3 * timing.calm_s
+    )  # long enough for a log write to fail, even if writes to other files fail first
     yield FaultStep(
         fault="disk-full",
         options={"within_s": FILLING_S},

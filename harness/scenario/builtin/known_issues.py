@@ -1,6 +1,7 @@
-"""Loads the known issues of real databases: losses that Acked must find, and safe configurations that must pass.
+"""Loads the known issues of real databases, which test Acked itself.
 
-Each known issue is a scenario file plus an entry in the `known_issues.yaml` in the same directory.
+An issue is either a data loss that Acked must detect, or a safe configuration that must pass. Each has a scenario
+file, and an entry in the file `known_issues.yaml` in the same directory.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,5 +50,5 @@ def catalogue() -> Iterator[tuple[Path, KnownIssue]]:
 
 
 def load(path: Path, known: KnownIssue, changes: Sequence[Override] = ()) -> Scenario | None:
-    """Load a known issue's scenario. Return None if the issue is unsolved and has no file. Raises UsageError."""
+    """Load a known issue's scenario, or return None for an `open` issue without a file. Raises UsageError."""
     return None if known.open and not path.exists() else scenario_file.load(path, changes)

@@ -28,13 +28,13 @@ _DELAY = {"delay_ms": 50}
 """A network delay that keeps some writes in flight at all times, but is well below every timeout."""
 
 _SHUTDOWN_DELAY = {"delay_ms": 120}
-"""A delay that keeps the newest write in flight until the stop signal arrives, even on a busy host."""
+"""A network delay that is long enough to keep a write in flight while the primary is told to shut down."""
 
 _TRICKLE = {"delay_ms": 100, "rate_kbps": 32}
 """A network link so slow that copying even a small database takes seconds."""
 
 _BLANK_START_S = 20.0
-"""How long a rebuild may take to start copying. For MySQL, an empty database must be initialized first."""
+"""How long a wiped replica may take to start copying data. MySQL must first initialize an empty database."""
 
 _DATABASE = {"keep_coordinator": True}
 
@@ -60,7 +60,7 @@ def _switchover(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Restart each node once the previous one has caught up. The primary is last, and has writes in flight."""
+    """Restart the nodes one by one, waiting for each to catch up. Stop the primary last, with writes in flight."""
     replicas, back = len(timing.contract.nodes) - 1, tuple[Precondition, ...]()
     for number in range(replicas):
         name = f"turn-{number + 1}"
@@ -122,7 +122,7 @@ def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Kill the primary during a replica's rebuild. Restart it after a failover, or once all timeouts expire."""
+    """Kill the primary during a replica's rebuild, and keep it down until a failover or beyond all timeouts."""
     dead_s, away_s = 3 * STEP_GAP_S, LAG_S
     # How long a replica may be unresponsive before it is assumed to be copying data.
     silent_s = 3 * timing.calm_s if timing.real else timing.start_s

@@ -1,7 +1,8 @@
 """Builds the test cases of the matrix, which runs each replication mode against each fault scenario.
 
-A column of the matrix is a fault scenario or a single fault. A column has the same steps and the same seed in
-every mode, so that the modes can be compared. An argument named `cluster` is a scenario that has no faults yet.
+Each row of the matrix is a mode. Each column is a fault scenario (a sequence of faults) or a single fault. A
+column uses the same faults and the same seed in every mode, so that the modes can be compared. In this module, an
+argument named `cluster` is a `Scenario` that describes the cluster under test and has no faults yet.
 """
 
 import hashlib
@@ -78,14 +79,18 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     @property
     def by_default(self) -> bool:
-        """Whether the default columns run. Naming examples or files disables them, unless a mode is named too."""
+        """Whether the default columns run.
+
+        They do not run if the user names fault scenarios or faults. They also do not run if the user names
+        examples or scenario files without naming a mode.
+        """
         return not (self.fault_scenarios or self.faults) and bool(
             self.modes or not (self.examples or self.scenarios)
         )
 
     @property
     def has_columns(self) -> bool:
-        """Whether the plan has more than examples and the user's scenarios."""
+        """Whether the plan runs any column of the matrix."""
         return bool(self.by_default or self.fault_scenarios or self.faults)
 
 
@@ -102,7 +107,7 @@ class MatrixColumn(Struct, frozen=True):
 
     @property
     def title(self) -> str:
-        """The column's part of a test case's name."""
+        """The text that identifies this column in the name of a test case."""
         return "-".join(filter(None, (self.name, self.label)))
 
 
@@ -150,7 +155,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     if not choices or not plan.has_columns:
         return plan, ()
     default = choices[0]
-    if configured and default.saves_time:  # a shortened matrix could miss a flaw in the user's configuration
+    if configured and default.saves_time:  # a reduced matrix could miss a flaw in the user's configuration
         default = replace(default, fault_scenarios=(), modes=())
     fewer = (default.fault_scenarios and plan.by_default and not plan.full) or (
         default.modes and not plan.modes
@@ -166,7 +171,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
     )
     timeout_s = max(each.server_timeout_s for each in choices)
     if timeout_s > plan.operation_timeout_s and not assembly.can_simulate(plan.system):
-        # Lengthen the faults too. Otherwise they would end before a blocked client tries another node.
+        # Lengthen the run, and with it the faults, so that a client can time out and try another node meanwhile.
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
@@ -177,7 +182,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 
 def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return the default number of test cases to run in parallel."""
-    # Systems that can be simulated use little CPU on real machines. Other systems need one core per test case.
+    # Acked's own test databases, which can be simulated, use little CPU. A real one needs a core per test case.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
@@ -240,7 +245,7 @@ def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
 
 
 def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
-    """Return the column's name if the cluster's mode is expected to lose writes in it, and otherwise ""."""
+    """Return the column's name if the cluster's mode is known to lose writes in that column, or else ""."""
     known_bad_configurations = plugins.load(System, cluster.system).known_bad_configurations
     return column.name if KnownBadConfiguration(column.name, cluster.mode) in known_bad_configurations else ""
 
@@ -258,11 +263,11 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
         yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
-        yield f"{column.name} ran with {named}, so that the system soon needs more room."
+        yield f"{column.name} ran with {named}, so that the system soon needs more disk space."
     if assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL:
         yield (
-            "This system does not replace its primary, so Acked promotes the most advanced replica. "
-            "If the old primary is still running, Acked stops it only after clients have tried it again."
+            "This system has no automatic failover, so Acked promotes the most advanced replica. "
+            "If the old primary is still running, Acked lets clients attempt writes on it before stopping it."
         )
 
 
@@ -310,7 +315,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
 
 
 def _large_writes(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[str, Any]:
-    """Return workload options that use up disk space quickly: long keys, and frequent new keys."""
+    """Return workload options that use up disk space quickly, by creating many long keys."""
     if not fault_scenario.small_files or cluster.workload not in ("append", "mixed"):
         return {}
     key_bytes = assembly.system(cluster).key_bytes
@@ -325,7 +330,7 @@ def _small_files(cluster: Scenario, fault_scenario: FaultScenario) -> Mapping[st
 
 
 def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario) -> Iterator[FaultStep]:
-    """Shift the steps to follow the fault-free start, limit their waits, and add the common preconditions."""
+    """Delay the steps so that the run starts without faults. Add wait limits and the common preconditions."""
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
@@ -340,7 +345,7 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
                 (Precondition(PreconditionKind.ACKNOWLEDGED, count=enough), *before),
                 timing.start_s,
             )
-        # Preconditions must be met for the run to count, so steps that have them may wait longer on a busy host.
+        # An unmet precondition makes the run inconclusive, so a step with preconditions gets extra time.
         wait_s = timing.bound_s + (more_s if before or step.during else 0)
         waiting = replace(step, before=before, when=when)
         yield replace(
@@ -359,7 +364,7 @@ def _single(fault: str, variant: Variant, time_limit_s: float, seed: int) -> Fau
 
 
 def seed_of(seed: int, name: str) -> int:
-    """Derive a stable seed below 2**48 from a batch's `seed` and a test case's `name`."""
+    """Derive a test case's seed, which is below 2**48, from the plan's `seed` and the test case's `name`."""
     return int.from_bytes(hashlib.sha256(f"{seed}/{name}".encode()).digest()[:6])
 
 

@@ -29,7 +29,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "args,line",
     [
-        (["run", "x.yaml", "--backend", "ssh"], "backend: ssh runs on hosts; say which"),
+        (["run", "x.yaml", "--backend", "ssh"], "backend: ssh runs on hosts; name them"),
         (["run", "x.yaml", "--node", "a", "--node", "b"], "x has 3 nodes, and 2 hosts are named"),
         (["run", "x.yaml", "--node", "a@b@c"], "--node a@b@c: expected user@host:port"),
         (["run", "x.yaml", "--node", "a", "--nodes-file", "n"], "by --nodes-file or by --node, not by both"),
@@ -44,10 +44,10 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             "allow only one run at a time",
         ),
         (["verify", "--node", "a"], "nodes, and 1 hosts are named"),
-        (["verify", "--backend", "ssh"], "backend: ssh runs on hosts; say which"),
+        (["verify", "--backend", "ssh"], "backend: ssh runs on hosts; name them"),
         (
             ["verify", "x.yaml", "--backend", "sim", "--backend", "ssh"],
-            "backend: ssh runs on hosts; say which",
+            "backend: ssh runs on hosts; name them",
         ),
         (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends runs on hosts"),
         (["cluster", "clean"], "no hosts are named: use --nodes-file"),

@@ -216,7 +216,7 @@ def test_a_missing_operation_or_a_reply_of_the_wrong_type_ends_the_run(path: Pat
     async def behaviour(client: Client, *args: Any) -> Reply:
         return 7  # type: ignore[return-value]
 
-    with pytest.raises(UsageError, match="'call' answered int, not Reply"):
+    with pytest.raises(UsageError, match="'call' returned int, not Reply"):
         drive([CALL], ClientFactory(behaviour), path)
 
 

@@ -59,7 +59,7 @@ def test_a_machine_without_power_is_not_started() -> None:
         await world.hold("n1")
         await world.hold("n1")
         assert not await world.release("n1")
-        with pytest.raises(NodeError, match="n1 is off, though no fault keeps it off"):
+        with pytest.raises(NodeError, match="n1: it is powered off, although no fault keeps it off"):
             await world.release("n1")
         assert system.starts == []
         await machine.restore_power()

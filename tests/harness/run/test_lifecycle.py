@@ -934,4 +934,4 @@ def test_a_replica_that_never_shows_the_first_write_is_left_to_the_checkers(tmp_
     run.system = SlowToJoin(statuses=0, reads=math.inf)
     result = run.execute()
     assert result.error is None
-    assert "began before n3 showed the first write" in " ".join(result.warnings)
+    assert "started before the first write was visible on n3" in " ".join(result.warnings)

@@ -95,7 +95,7 @@ def test_without_compare_the_larger_of_flushed_and_applied_ranks_a_replica() -> 
 
 def test_the_applied_offset_alone_cannot_rank_a_replica() -> None:
     with pytest.raises(
-        NodeError, match="plain cannot report how much n2 has: it has no `compare`, nor `flushed`"
+        NodeError, match="plain cannot report how much data n2 has: its adapter has no `compare` method"
     ):
         resolve(Plain(n2=(None, 5), n3=(7, 7), n4=(7, 7)), "most-advanced")
 

@@ -152,7 +152,9 @@ def test_the_deadline_error_names_the_roles_and_the_last_failed_write(
 
     system = FakeSystem()
     system.before_append = never
-    with pytest.raises(NodeError, match=r"within 0.2 s: n1 is primary; .*the last write: too few copies"):
+    with pytest.raises(
+        NodeError, match=r"within 0.2 s: n1 is primary; .*the last write failed: too few copies"
+    ):
         attempt(system, tmp_path, count=10**6, deadline_s=0.2)
 
 

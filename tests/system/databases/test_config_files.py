@@ -99,5 +99,5 @@ def test_warnings_about_removed_options_do_not_hide_a_refusal(tmp_path):
     text = "".join(f"innodb_{name} = 1\n" for name in removed)
     done = verify(tmp_path, "mariadb", f"[mysqld]\n{text}sync_binlgo = 1\nlog_bin")
     assert done.stderr.startswith(
-        "acked: my.conf:6: the server refuses that: unknown variable 'sync_binlgo=1'. "
+        "acked: my.conf:6: the server rejects this configuration: unknown variable 'sync_binlgo=1'. "
     )

@@ -179,7 +179,7 @@ def test_a_script_accepts_every_operation_of_the_mixed_workload():
 def test_a_script_needs_a_client_for_every_call():
     text = "name: x\nmode: sync\nworkload: {name: script, clients: 2, of: append, until: 1.0, calls: [%s]}\n"
     scenario_file.parse(text % "{at: 0.5, by: 1, f: append, args: [k, 1]}", "s.yaml")
-    with pytest.raises(UsageError, match=r"s.yaml:3:\d+: workload.clients: .* 3 clients .*there are 2"):
+    with pytest.raises(UsageError, match=r"s.yaml:3:\d+: workload.clients: .* 3 clients .*has 2"):
         scenario_file.parse(text % "{at: 0.5, by: 2, f: append, args: [k, 1]}", "s.yaml")
 
 

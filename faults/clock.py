@@ -125,7 +125,7 @@ class ClockJump(NodeFault):
             await clocks.jump_clock(by_ns)
             after = await clocks.read_clocks()
         ahead_ns = (after.wall_ns - before.wall_ns) - (after.monotonic_ns - before.monotonic_ns)
-        what = f"{name}: the wall clock went {ahead_ns / 1e9:+.3f} s, the monotonic clock did not"
+        what = f"{name}: the wall clock jumped by {ahead_ns / 1e9:+.3f} s relative to the monotonic clock"
         steady = after.monotonic_ns >= before.monotonic_ns
         return Evidence(what=what, shown=steady and abs(ahead_ns - by_ns) < abs(by_ns) // 10)
 
@@ -140,5 +140,5 @@ async def _rate_ppm(world: World, name: str) -> float:
 
 
 def _rate_evidence(name: str, measured_ppm: float, expected_ppm: int) -> Evidence:
-    what = f"{name}: its clock runs {measured_ppm:+.0f} ppm faster than before"
+    what = f"{name}: its clock rate changed by {measured_ppm:+.0f} ppm"
     return Evidence(what=what, shown=abs(measured_ppm - expected_ppm) <= abs(expected_ppm) / 10)

@@ -1,7 +1,7 @@
 """Disk faults: destroyed disks, flipped bits, full disks, and flushes that fail, are slow, stall or do nothing.
 
-Each disk counts the writes and flushes that a fault affects, and this count is the evidence that the fault took
-effect. Where possible, a fault also probes the disk by writing and flushing a small file.
+As evidence that a fault took effect, each disk counts the affected writes and flushes. Where possible, Acked also
+probes the disk by writing and flushing a small file.
 """
 
 import asyncio
@@ -77,8 +77,8 @@ class DiskLoss(NodeFault):
             after = await target.disk_identity()
         left = ran & set(await world.machine(name).alive())
         return (
-            Evidence(what=f"{name}: disk {before} is now {after}", shown=before != after),
-            Evidence(what=f"{name}: {len(ran)} processes ran, {len(left)} are left", shown=not left),
+            Evidence(what=f"{name}: disk {before} was replaced by {after}", shown=before != after),
+            Evidence(what=f"{name}: {len(left)} of {len(ran)} processes survived", shown=not left),
         )
 
 
@@ -93,7 +93,7 @@ class _RotOptions(Options, frozen=True):
 class BitRot(NodeFault):
     """Flips bits in data that is already on disk.
 
-    Healing does not repair the data. If a server refuses to start on the damaged disk, it gets a blank disk.
+    Healing does not repair the data, but it replaces the disk with a blank one if the server refuses to start.
     """
 
     needs: tuple[Capability, ...] = (RottingDisk,)
@@ -129,7 +129,7 @@ _EXIT_WAIT_S = 3.0
 """A server that refuses to run on a damaged disk is expected to exit within this time."""
 _POLL_S = 0.05
 _MORE_PROBES = 4
-"""How often to repeat a disk probe that still fails after healing. A busy host can delay a single probe."""
+"""How many times to repeat a disk probe that fails after healing. A probe may be slow because the host is busy."""
 _EFFECT_WAIT_S = 2.0
 """How long an injection waits for the fault to affect a write or a flush of the server."""
 
@@ -137,8 +137,8 @@ _EFFECT_WAIT_S = 2.0
 class BrokenDisk(NodeFault):
     """The base class of faults that make the targets' disks misbehave until the fault is healed.
 
-    The injection returns once the fault has affected the server, or after `_within_s`. If a disk probe can detect
-    the fault, a subclass sets `_shown_by` to a function that recognizes the fault in the probe's result.
+    `inject` returns once the fault has affected the server, or after `_within_s` seconds. A subclass may set
+    `_shown_by` to a function that tells from the result of a disk probe whether the fault is active.
     """
 
     needs: tuple[Capability, ...] = (FaultyDisk,)
@@ -205,7 +205,7 @@ class BrokenDisk(NodeFault):
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         if not await self._count_hits(world, name):
-            # End the fault before counting again, so that the count is final.
+            # End the fault first, so that it cannot affect a request after the final count.
             await self._remove_fault(world, name)
         hits = await self._count_hits(world, name)
         what = f"{name}: {self.fault}, {plural(hits, 'time')}"
@@ -296,7 +296,6 @@ class DiskFull(BrokenDisk):
         self._shown_by = None if full.free_kb else lambda probe: probe.full
 
     async def _unused(self, world: World, name: str) -> bool:
-        """If some space was left free and no write was refused, assume that the space was sufficient."""
         return self._amount > 0 or await super()._unused(world, name)
 
 
@@ -322,7 +321,7 @@ class SlowDisk(BrokenDisk):
 
 
 def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a flush stall. Prefer targets without which the system should be unable to acknowledge writes."""
+    """Generate a flush stall. Prefer targets whose stalled flushes should block all acknowledgements."""
     return InjectionSpec(
         target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
     )
@@ -331,9 +330,9 @@ def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
 class FlushStall(NodeFault):
     """Blocks all flushes on the targets until the fault is healed.
 
-    A write that is both invoked and acknowledged during the stall cannot have been flushed on a target. The fault
-    takes effect even if the server never flushes. Another fault on the same node may end the stall early, so the
-    evidence records how long the stall lasted.
+    A write that is both invoked and acknowledged during the stall cannot have been flushed on a target. The stall
+    counts as effective even if the server never attempts a flush. Another fault on the same node may end the stall
+    early, so the evidence records how long the stall lasted.
     """
 
     needs = (StallsFlushes,)
@@ -351,7 +350,7 @@ class FlushStall(NodeFault):
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         stall = await as_capability(world.machine(name), StallsFlushes).flushes_stalled(self.key)
         if not stall.for_ns:
-            return idle(f"{name}: another fault kept its disk from stalling flushes", name)
+            return idle(f"{name}: another fault prevented the flush stall", name)
         what = f"{name}: no flush could finish for {stall.for_ns / _MS:,.0f} ms"
         return Evidence(
             what=". ".join(filter(None, (what, stall.caveat))), shown=True, node=name, stall=stall
@@ -399,7 +398,7 @@ async def restart_or_replace_disk(world: World, name: str) -> Evidence:
 
 
 async def _keeps_running(world: World, name: str) -> bool:
-    """Return whether the server keeps running. A server may exit soon after its start if its disk is damaged."""
+    """Return whether the server keeps running. A server may exit soon after it starts if its disk is damaged."""
     loop = asyncio.get_running_loop()
     end = loop.time() + _EXIT_WAIT_S
     while await database_pids(world.system, world.machine(name)):

@@ -1,6 +1,6 @@
 """The network partition fault, and the shapes that a partition can have.
 
-A shape is computed as a directed graph of the nodes and `CLIENTS`, with an edge wherever packets can be delivered.
+Each shape is computed as a directed graph. The vertices are the nodes and `CLIENTS`, which stands for all clients.
 Most shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward).
 """
 
@@ -42,7 +42,7 @@ class Shape(enum.StrEnum):
     """The topology of a partition."""
 
     HALVES = "halves"
-    """The targets are on one side and all other nodes on the other. Clients can reach both sides."""
+    """The fault's target nodes are on one side and all other nodes on the other. Clients can reach both sides."""
     ISOLATED = "isolated"
     """Each target is isolated from all other nodes. Clients can still reach it."""
     PRIMARY_ISOLATED = "primary-isolated"
@@ -54,7 +54,7 @@ class Shape(enum.StrEnum):
     MAJORITY_RING = "majority-ring"
     """Every node can reach a majority, but no two nodes reach the same majority."""
     BRIDGE = "bridge"
-    """The other nodes form two halves that cannot reach each other. The target can reach both halves."""
+    """The target can reach all nodes. The remaining nodes form two halves that cannot reach each other."""
     ONE_WAY = "one-way"
     """Packets between the targets and the other nodes are delivered in one direction only."""
 
@@ -148,8 +148,8 @@ def _separate(graph: "Graph", one: Collection[str], other: Collection[str]) -> N
 def _make_ring(graph: "Graph", order: Sequence[str], targets: Collection[str]) -> None:
     """Arrange the nodes in a ring, and connect each to just enough neighbors on both sides to form a majority.
 
-    In a ring of three nodes, every node would reach all others. Three nodes therefore form a line, with a target
-    at one end. Each end then reaches a different majority, and the middle node reaches both ends.
+    Three nodes are a special case, because a ring would connect all of them. They form a line instead, with a
+    target at one end, so that the two ends reach different majorities.
     """
     if len(order) == 3:
         line = sorted(order, key=lambda node: node not in targets)
@@ -235,7 +235,7 @@ class Partition(Fault):
         read = _Options.read(options)
         self._shape, self._direction, self._seed = read.shape, read.direction, read.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
-            raise SettingError("direction", f"direction is for the shape one-way, not for {self._shape}")
+            raise SettingError("direction", f"direction applies only to the shape one-way, not {self._shape}")
         self._brief = read.brief
         self._probing: asyncio.Task[tuple[Evidence, ...]] | None = None
         self._links: frozenset[Link] = frozenset()
@@ -248,7 +248,7 @@ class Partition(Fault):
         nodes = tuple(world.cluster.machines)
         self._links = cut_links(self._shape, nodes, targets, direction=self._direction, seed=self._seed)
         if not self._links:
-            return (idle(f"{self._shape} of {', '.join(nodes)} cuts no link"),)
+            return (idle(f"the shape {self._shape} blocks no link among {', '.join(nodes)}"),)
         switch = as_capability(world.cluster, Switch)
         # The counts of dropped packets may not start at zero, because another fault may block the same links.
         self._before = await switch.dropped()

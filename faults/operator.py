@@ -1,7 +1,7 @@
 """Faults that imitate the actions of an operator, including mistaken ones.
 
-They promote a node, request a switchover, call a method of the system's adapter, or run a user's failover
-command. The command is meant for systems whose machines Acked cannot control, such as managed databases.
+These faults promote a node, request a switchover, call a method of the system's adapter, or run a failover command
+that the user supplies. Such a command is useful if Acked cannot control the machines, as with a managed database.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ class _PromoteOptions(Options, frozen=True):
 
 
 class Promote(Fault):
-    """Makes the target the primary, as an operator would. The injection ends immediately and is not undone."""
+    """Makes the target the primary, as an operator would. Healing does not undo the promotion."""
 
     needs: tuple[Capability, ...] = (System.promote,)
     in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
@@ -72,8 +72,8 @@ class Promote(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Promote the node, and return its status as evidence. The system may refuse the promotion.
 
-        After a manual or forced promotion, a new epoch is sufficient evidence, because the node may not serve
-        requests until its replicas are back.
+        Normally, the node must report that it is the primary. After a manual or forced promotion, a higher epoch
+        is sufficient, because the node may be unable to serve requests until its replicas reconnect.
         """
         name = _single_target(targets)
         manual = self._force or world.system.contract().failover.kind is Failover.MANUAL
@@ -101,7 +101,7 @@ class Promote(Fault):
 
 
 class Switchover(Fault):
-    """Makes the running primary hand over to the target. The injection ends immediately and is not undone.
+    """Makes the running primary hand over to the target. Healing does not undo the switchover.
 
     Unlike a promotion, a switchover must not lose writes, unless the system's declared guarantees permit that.
     """
@@ -132,7 +132,7 @@ class Switchover(Fault):
         except NodeError as error:
             error_suffix = f": {error}"
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
-                self.effects = ()  # a failover may follow, to which a switchover's guarantee does not apply
+                self.effects = ()  # the system may now fail over instead, so do not check this as a switchover
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
@@ -161,8 +161,8 @@ class _OperateOptions(Options, frozen=True):
 class Operate(Fault):
     """Calls a method of the system's adapter once for each target, to imitate an action of an operator.
 
-    `System.operations` declares the effects of each method. If a method is not listed there, a violation that it
-    might have caused is reported as inconclusive. Healing does not undo the action.
+    `System.operations` declares the effects of each method, such as killing a server. If the method is not listed
+    there, any violation that it might have caused is reported as inconclusive. Healing does not undo the action.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -207,7 +207,7 @@ class Operate(Fault):
 
 def _single_target(targets: tuple[str, ...]) -> str:
     if len(targets) != 1:
-        raise NodeError(f"one node can be promoted, not {len(targets)}: {', '.join(targets) or 'none'}")
+        raise NodeError(f"a promotion needs one target, not {len(targets)}: {', '.join(targets) or 'none'}")
     return targets[0]
 
 
@@ -249,8 +249,8 @@ class _Options(Options, frozen=True):
 class FailoverCommand(Fault):
     """Runs `command` on the harness's host, and expects a different server to take over within `within_s`.
 
-    The evidence is that connections reach a server with a different identity. The command's exit code is not
-    evidence. Healing kills the command if it is still running, but does not undo the failover.
+    The failover counts only if the server's identity (`System.identity`) changes, whatever the command's exit
+    code. Healing kills the command if it is still running, but does not undo the failover.
     """
 
     needs: tuple[Capability, ...] = (System.identity,)
@@ -259,10 +259,10 @@ class FailoverCommand(Fault):
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _Options.read(options)
         if not read.command:
-            raise SettingError("command", "command is a list of words, such as [./failover.sh, db1]")
+            raise SettingError("command", "command must be a list of words, such as [./failover.sh, db1]")
         self._within_s = read.within_s
         self._argv = [str(word) for word in read.command]
-        self._outcome = "the command still runs"
+        self._outcome = "the command is still running"
         self._changed: str | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -273,7 +273,7 @@ class FailoverCommand(Fault):
         system = world.system
         before = await system.identity(targets[0])
         if before != (again := await system.identity(targets[0])):
-            raise NodeError(f"the server changes without a failover: first {before}, then {again}")
+            raise NodeError(f"the server's identity changed from {before} to {again} before any failover")
         self._tasks = [
             asyncio.create_task(self._run()),
             asyncio.create_task(self._watch(system, targets[0], before)),
@@ -282,7 +282,7 @@ class FailoverCommand(Fault):
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         limit = f"within {self._within_s:g} s" if self._tasks[1].done() else "before the injection ended"
-        seen = self._changed or f"no other server took writes {limit} (a restart is not a failover)"
+        seen = self._changed or f"no other server took over {limit} (a restart is not a failover)"
         return (Evidence(what=f"{seen}; {self._outcome}", shown=self._changed is not None),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
@@ -292,7 +292,7 @@ class FailoverCommand(Fault):
         return (Evidence(what="a failover is not undone", shown=True),)
 
     async def _run(self) -> None:
-        # Use a file instead of a pipe, because a server that the command starts may keep the output open.
+        # Capture the output in a file. A pipe would stay open if the command starts a server that inherits it.
         with tempfile.TemporaryFile() as output:
             try:
                 process = await asyncio.create_subprocess_exec(
@@ -323,6 +323,6 @@ class FailoverCommand(Fault):
         began = loop.time()
         while self._changed is None and loop.time() - began < self._within_s:
             await asyncio.sleep(_POLL_COMMAND_S)
-            with contextlib.suppress(NodeError):  # no server takes writes yet
+            with contextlib.suppress(NodeError):  # no server accepts writes yet
                 if (now := await system.identity(node)) != before:
-                    self._changed = f"the server was {before}, and {loop.time() - began:.1f} s later {now}"
+                    self._changed = f"server {now} replaced {before} after {loop.time() - began:.1f} s"

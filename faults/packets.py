@@ -1,7 +1,7 @@
 """Network faults other than partitions: delayed or dropped packets, clogged links, and connection resets.
 
-Each fault affects both directions between the targets and all other nodes. With the option `clients`, it also
-affects the links between the targets and the clients.
+Each fault affects the links between its target nodes and all other nodes, in both directions. With the option
+`clients`, it also affects the links between the targets and the clients.
 """
 
 import asyncio
@@ -146,12 +146,12 @@ class Flaky(Fault):
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
-            return (Evidence(what="no link had been touched", shown=True),)
+            return (Evidence(what="no link had been impaired", shown=True),)
         await as_capability(world.cluster, TrafficShaper).unshape(self.key)
         return (await probes.reopened(world, self._links),)
 
     async def _delay(self, world: World) -> tuple[Evidence, ...]:
-        """Return evidence that a ping takes at least twice the delay, or no evidence if every ping is dropped."""
+        """Return evidence that a ping's round trip takes at least twice the delay, unless all pings are lost."""
         loop = asyncio.get_running_loop()
         least_ms = 2 * self._faults.delay_ns // _MS
         timeout_s = 2 * self._faults.delay_ns / 1e9 + 2 * self._faults.jitter_ns / 1e9 + 1.0
@@ -168,7 +168,7 @@ class Flaky(Fault):
             for done in asyncio.as_completed(sent):
                 answered, what, took_s = await done
                 if answered:
-                    took_ms = round(took_s * 1e3)  # uvloop's clock has whole milliseconds
+                    took_ms = round(took_s * 1e3)  # uvloop's clock has a resolution of 1 ms
                     return (Evidence(what=f"{what} took {took_ms} ms", shown=took_ms >= least_ms),)
         finally:
             await together(cancel_and_wait(task) for task in sent)
@@ -188,7 +188,7 @@ class _ClogOptions(_LinkOptions, frozen=True):
         Meta(
             gt=0,
             lt=2000,
-            description="clog the targets one by one, this far apart, and release them in another order",
+            description="clog the targets one by one at this interval, and release them in another order",
         ),
     ] = 0
     seed: Annotated[int, Meta(ge=0, description="the seed for the order of clogging and releasing")] = 0
@@ -221,7 +221,7 @@ class Clog(Fault):
             if place:
                 await asyncio.sleep(self._pause_s)
             await clog.clog(self._key(nodes), links_of(world, nodes, clients=self._clients))
-            # Keep the earlier count if the link was already clogged for the target at its other end.
+            # A link between two targets is clogged twice. Keep the packet count from the first time.
             self._before = {**await clog.held(), **self._before}
         return (await probes.blocked(world, "clogged", self._links),)
 
@@ -282,7 +282,7 @@ class Reset(Fault):
             counts.append(f"{one} - {other} {len(before)}")
             ran += len(before)
             left += len(before & set(await cluster.connections(one, other)))
-        what = f"connections: {', '.join(counts)}; {left} of these are left"
+        what = f"connections before the reset: {', '.join(counts)}; {left} of these survived"
         return (Evidence(what=what, shown=not left) if ran else idle(what),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:

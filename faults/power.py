@@ -51,7 +51,7 @@ class PowerCut(NodeFault):
         self._cached: set[str] = set()
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the machine has power. A power cut at a crash point also needs a running process."""
+        """Return whether the machine has power. With the option `at`, a process must also be running."""
         runs = self._point is None or bool(await world.machine(name).alive())
         return runs and await as_capability(world.machine(name), PowerControl).powered()
 
@@ -85,7 +85,7 @@ class PowerCut(NodeFault):
         if not await target.powered():
             self._cached.discard(name)
             self._downtime.confirm(name)
-            return (idle(f"{name} had no power already", name),)
+            return (idle(f"{name} was already powered off", name),)
         ran = len(await world.machine(name).alive())
         self._touched.add(name)
         if self._point is None:
@@ -96,7 +96,7 @@ class PowerCut(NodeFault):
             return (idle(self._point.missed(name), name),)
         self._downtime.confirm(name)
         answers = await world.cluster.reach(CLIENTS, name)
-        network = f"{name}, where {ran} processes ran, {'answers' if answers else 'does not answer'}"
+        network = f"{name} had {ran} processes, and now {'answers' if answers else 'does not answer'} pings"
         disk = () if isinstance(world.cluster, HasSimulatedTime) else (self._assumed_disk(name),)
         return await self._is_off(world, name), Evidence(what=network, shown=not answers), *disk
 
@@ -108,7 +108,7 @@ class PowerCut(NodeFault):
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         evidence_items = []
-        # If the injection was interrupted, complete it, because only a power cut removes the volatile cache.
+        # An interrupted injection may have added the volatile cache. Only a power cut removes that cache.
         if name in self._cached - self._touched:
             await self._inject_on(world, name)
         self._cached.discard(name)

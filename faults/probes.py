@@ -31,8 +31,8 @@ def sample(among: Collection[Pair], *, seed: int = 0) -> Sequence[Pair]:
 async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: int = 0) -> dict[Pair, bool]:
     """Ping pairs that should be connected until all have answered or time runs out. Return which ones answered.
 
-    Pairs that are separated by another partition, clog or power cut are skipped. Other faults may delay or drop
-    pings, so each round sends more pings and waits longer.
+    Pairs that an active partition, clog or power cut separates are skipped. Other faults may delay or drop pings,
+    so each retry sends more pings and waits longer.
     """
     loop = asyncio.get_running_loop()
     end, heard = loop.time() + within_s, dict[Pair, bool]()
@@ -53,7 +53,7 @@ async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: i
 async def blocked(
     world: World, claim: str, links: Collection[Link], *, seed: int = 0, timeout_s: float = _FIRST_S
 ) -> Evidence:
-    """Return evidence that the links are blocked. `claim` is the word for that state, such as "clogged"."""
+    """Return evidence that the links are blocked. `claim` describes them in the message, such as "clogged"."""
     answers = await _probe(world, sample(pairs(links), seed=seed), timeout_s=timeout_s)
     return evidence(claim, {pair: not answered for pair, answered in answers.items()}, links)
 
@@ -66,11 +66,18 @@ async def reopened(world: World, links: Iterable[Link], *, seed: int = 0) -> Evi
 
 
 def evidence(claim: str, claims: Mapping[Pair, bool], cut: Collection[Link] = ()) -> Evidence:
-    """Return evidence for `claim`. `claims` says whether each pair's pings agree. `cut` lists blocked links."""
+    """Return evidence that links are in the state `claim`, such as "open".
+
+    `claims` is True for each pair whose pings confirmed that state. `cut` lists the blocked links, if any.
+    """
     against = [pair for pair, holds in claims.items() if not holds]
     if against:
         return Evidence(what=f"pings show that these links are not {claim}: {_listing(against)}", shown=False)
-    return Evidence(what=f"{claim}, by pings: {_listing(claims)}", shown=True, cut=tuple(sorted(cut)))
+    return Evidence(
+        what=f"pings show that these links are {claim}: {_listing(claims)}",
+        shown=True,
+        cut=tuple(sorted(cut)),
+    )
 
 
 async def _probe(world: World, among: Sequence[Pair], *, timeout_s: float) -> dict[Pair, bool]:

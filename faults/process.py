@@ -31,7 +31,7 @@ from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, var
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
-"""With a longer period, the first cycle of pausing and resuming could exceed the timeout of an injection."""
+"""The longest pause-and-resume cycle of `Slow`. Its first cycle must finish before the injection times out."""
 
 _RESUME_WAIT_S = 2.0
 """How long to wait for a machine to resume. Other faults may briefly stop or trace its processes."""
@@ -61,8 +61,8 @@ class _KillOptions(base.CrashOptions, frozen=True):
 class Kill(_ProcessFault, NodeFault):
     """Kills every process of the targets at once. Healing restarts the servers.
 
-    Unlike a power cut, a kill preserves the page cache and closes connections. If the option `process` is set and
-    nothing has restarted that process in the meantime, healing restarts the whole node.
+    Unlike a power cut, a kill preserves the page cache and closes connections. The option `process` kills only the
+    named process. If that process is still down when the fault is healed, the whole node is restarted.
     """
 
     effects: tuple[Effect, ...] = (Effect.KILLED,)
@@ -77,7 +77,7 @@ class Kill(_ProcessFault, NodeFault):
         if self._keep_coordinator and (self._process or self._point):
             raise SettingError("keep_coordinator", "keep_coordinator cannot be combined with process or at")
         if self._process and self._point:
-            raise SettingError("process", "a crash at a step kills all processes: leave out process or at")
+            raise SettingError("process", "`process` cannot be combined with `at`, which kills all processes")
         self.needs: tuple[Capability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
         if self._process:
             self.needs += (NamedProcesses,)
@@ -133,7 +133,7 @@ def _draw_some_nodes(draws: Draws, nodes: int) -> InjectionSpec:
 class Stop(_ProcessFault, NodeFault):
     """Shuts down the targets' servers as their service unit would, by default with SIGTERM. Healing restarts them.
 
-    A coordinator, such as Patroni's etcd, keeps running. On slow backends, `grace_s` is extended.
+    A coordinator, such as Patroni's etcd, keeps running. On slow machines, the option `grace_s` is extended.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -201,7 +201,8 @@ class Pause(_ProcessFault, NodeFault):
     """Pauses every process of the targets with SIGSTOP until the fault is healed.
 
     The kernel still accepts packets, which the processes handle when they resume. If pauses overlap, the machine
-    resumes when the last pause is healed. Processes that another fault kills during a pause restart after it.
+    resumes when the last pause is healed. If another fault kills a paused process, it is restarted only after the
+    pause has ended.
     """
 
     needs: tuple[Capability, ...] = (Pausable,)
@@ -224,7 +225,9 @@ class Pause(_ProcessFault, NodeFault):
         await world.pause(name, self)
         pids = sorted(await world.machine(name).alive())
         if not pids:
-            await world.resume(name, self)  # otherwise this idle pause would prolong a later pause
+            await world.resume(
+                name, self
+            )  # nothing was paused, so do not let this fault prolong a later pause
             return idle(f"nothing ran on {name}", name)
         self._stopped[name] = frozenset(pids)
         if await as_capability(world.machine(name), Pausable).stopped():
@@ -241,7 +244,7 @@ class Pause(_ProcessFault, NodeFault):
         if started := sorted(pids - self._stopped[name]):
             return Evidence(what=f"{name}: {listing(started)} started meanwhile", shown=False)
         if await as_capability(world.machine(name), Pausable).stopped():
-            return Evidence(what=f"{name} still stopped", shown=True)
+            return Evidence(what=f"{name} is still paused", shown=True)
         return Evidence(what=f"{name} resumed before the heal", shown=False)
 
 
@@ -289,7 +292,7 @@ class Slow(_ProcessFault):
 
 
 class _PauseCycle:
-    """A task that repeatedly pauses and resumes one machine for the fault `by`, and verifies each change."""
+    """A task that repeatedly pauses and resumes one machine, and verifies each change of state."""
 
     def __init__(self, world: World, name: str, by: object, *, share: float, period_s: float) -> None:
         self._world = world
@@ -315,7 +318,7 @@ class _PauseCycle:
         if not self._ran:
             return idle(f"nothing ran on {self._name}", self._name)
         if not self._resumes:
-            return idle(f"{self._name} was paused by another fault all the time", self._name)
+            return idle(f"{self._name} was paused by another fault the whole time", self._name)
         what = (
             f"{self._name} was stopped {self._rounds} times, for {self._share:.0%} of the time, and was observed "
             f"paused {self._seen_paused} times and running {self._seen_running} times"
@@ -349,6 +352,6 @@ async def _resume(world: World, name: str, *, by: object) -> Evidence:
     end = loop.time() + _RESUME_WAIT_S
     while await as_capability(world.machine(name), Pausable).stopped():
         if loop.time() > end:
-            return Evidence(what=f"{name} still stopped", shown=False)
+            return Evidence(what=f"{name} is still paused", shown=False)
         await asyncio.sleep(_RESUME_POLL_S)
-    return Evidence(what=f"{name} not stopped any more", shown=True)
+    return Evidence(what=f"{name} is no longer paused", shown=True)

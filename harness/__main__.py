@@ -29,14 +29,15 @@ def main() -> None:
         output = streams.install()
         code = command_line.interrupted(args)
     signals.block()
-    gc.freeze()  # saves the time of a garbage collection at exit
+    gc.freeze()  # skip the slow garbage collection at exit
     status = command_line.exit_status(args, streams.finish(code, output))
-    if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:  # importing it would slow down `--help`
+    # Importing harness.tasks would slow down `--help`, so use it only if it is already loaded.
+    if (tasks := sys.modules.get("harness.tasks")) and tasks.stuck:
         os._exit(status)
     sys.exit(status)
 
 
 if __name__ == "__main__":
     if not sys.flags.safe_path and f"{sys.path[0]}/harness/__main__.py" != __file__:
-        del sys.path[0]  # the working directory, which `python -m` adds
+        del sys.path[0]  # remove the working directory, which `python -m` adds to the path
     main()

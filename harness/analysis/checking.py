@@ -50,7 +50,7 @@ RESULT_ORDER = (
 """All built-in checkers, in the order of their results. Third-party checkers follow, sorted by name."""
 
 CHOICE = "choice"
-"""The name of the result that is reported when no checker applies."""
+"""The name of the placeholder result that is reported when no checker applies."""
 
 
 def third_party() -> tuple[str, ...]:
@@ -61,11 +61,11 @@ def third_party() -> tuple[str, ...]:
 def run_checkers(
     run: RecordedRun, asked: Sequence[CheckerSpec], others: Sequence[str]
 ) -> tuple[CheckResult, ...]:
-    """Return the result of each checker of a run.
+    """Run all checkers that apply to a run, and return their results.
 
-    `asked` lists the checkers that the scenario requests, and `others` the third-party checkers that were
-    installed during the run. The run is inconclusive if no checker applies, or if a required checker does not
-    apply.
+    `asked` lists the checkers that the scenario requests. `others` lists the third-party checkers that were
+    installed when the run was recorded. The run is inconclusive if no checker applies, or if the scenario or
+    the workload requires a checker that does not apply.
     """
     if run.workload.checkers is not None:
         usual = run.workload.checkers
@@ -78,7 +78,7 @@ def run_checkers(
         entry, chosen = wanted.get(name, CheckerSpec(name=name)), name in wanted or name in usual
         result = run_catching_errors(name, partial(_check_run, entry, run, chosen=chosen))
         if name in wanted and not result.applies:
-            result = inconclusive_result(result.checker, f"asked for, but {result.summary}")
+            result = inconclusive_result(result.checker, f"requested, but {result.summary}")
         results.append(result)
     if not any(result.applies for result in results):
         results.append(inconclusive_result(CHOICE, "no checker applies to this run"))
@@ -114,7 +114,7 @@ def _check_run(asked: CheckerSpec, run: RecordedRun, *, chosen: bool) -> CheckRe
     except SettingError as error:
         raise UsageError(f"{error.field}: {error}") from error
     operations = ", ".join(sorted(run.history.names)) or "none"
-    return not_applicable(checker.name, f"it is not for these operations: {operations}")
+    return not_applicable(checker.name, f"the checker does not support these operations: {operations}")
 
 
 @cache
@@ -196,7 +196,9 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
 
 def meaning(checker: str) -> str:
     """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
-    if checker not in plugins.installed(_GROUP):  # the name may be a file path; looking it up would run it
+    if checker not in plugins.installed(
+        _GROUP
+    ):  # the name may be a file path, and a lookup would run that file
         return HARNESS_CHECK_DESCRIPTIONS.get(checker, "")
     try:
         docstring = plugins.lookup(_GROUP, checker).__doc__ or ""

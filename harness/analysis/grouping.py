@@ -1,9 +1,9 @@
 """Groups the findings of all checkers by root cause, so that a report shows each problem once.
 
-A finding is a problem that a checker reports. Its diagnosis, if any, names the violated rule and explains the
-violation step by step. Findings are grouped if they have the same verdict and the same key, which consists of the
-checker, the rule, and the kinds of the explanation steps. A finding is listed as a consequence of another cause
-only if its diagnosis names that cause and both involve the same operations.
+A finding is a problem that a checker reports. It may have a diagnosis, which names the violated rule and explains
+the violation step by step. Findings form one group if they have the same verdict, checker and rule, and the same
+kinds of explanation steps. A diagnosis may also name other problems that could have caused it. If one of those was
+found and affects the same operations, the finding is listed as a consequence of that problem.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ from harness.text import brief, plural
 from harness.verdict import Verdict
 
 STEPS = 7
-"""For a finding without a diagnosis, this many of its lines are used as the explanation."""
+"""The maximum number of a finding's lines that serve as its explanation if it has no diagnosis."""
 
 _MOST_SEVERE_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
@@ -31,9 +31,9 @@ def group_findings(
 ) -> tuple[tuple[CheckResult, ...], tuple[RootCause, ...]]:
     """Group the findings of the `new` results, and return all results and all causes.
 
-    `checks` and `causes` are the output of an earlier call. Causes are sorted by the severity of their verdict,
-    then by the number of lost writes, and then in the order of the checks. Diagnoses are removed from the returned
-    results, because they may be large.
+    To extend the output of an earlier call, pass it as `checks` and `causes`. Causes are sorted by the severity of
+    their verdict, then by the number of lost writes, and then in the order of the checks. Diagnoses are removed
+    from the returned results, because they may be large.
     """
     symptoms = [each for index, check in enumerate(new, len(checks)) for each in _symptoms(index, check)]
     for symptom in symptoms:
@@ -49,14 +49,14 @@ def group_findings(
 
 
 def validate_findings(check: CheckResult) -> None:
-    """Raise TypeError if a plugin's findings are malformed. They would otherwise break the whole analysis."""
+    """Raise TypeError if a plugin's findings are malformed, before they can break the whole analysis."""
     try:
         msgspec.json.decode(msgspec.json.encode(group_findings([check])[1]), type=list[RootCause])
         for symptom in _symptoms(0, check):  # also exercise the fields that link findings of different checks
             _consequences([symptom.diagnosis])
             frozenset().union(*symptom.diagnosis.through)
     except (TypeError, ValueError, AttributeError, msgspec.MsgspecError) as error:
-        raise TypeError(f"{check.checker}: expected a Finding, with a Diagnosis or none: {error}") from error
+        raise TypeError(f"{check.checker} returned a malformed Finding or Diagnosis: {error}") from error
 
 
 @dataclass(eq=False)

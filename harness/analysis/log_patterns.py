@@ -42,7 +42,7 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
                         quote = mask.text(line.rstrip())[:_LONGEST]
                         examples[pattern.pattern].append(f"{name}:{number}: {quote}")
     findings = [
-        violation(f"{plural(count, 'line')} of logs with {pattern}", *examples[pattern])
+        violation(f"{plural(count, 'log line')} matching {pattern}", *examples[pattern])
         for pattern, count in counts.items()
         if count
     ]
@@ -51,11 +51,11 @@ def search(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]
     if cut:
         findings.append(
             inconclusive_finding(
-                f"{plural(len(cut), 'log')} not complete: the missing lines were not searched", *cut
+                f"lines are missing from {plural(len(cut), 'log')} and could not be searched", *cut
             )
         )
     found = sum(counts.values())
-    summary = f"{plural(lines, 'line')} of {plural(len(logs), 'log')}: {found} found"
+    summary = f"searched {plural(lines, 'line')} in {plural(len(logs), 'log')}: {found} matched"
     anomalies = ("log-pattern",) if found else ()
     return result_of(
         NAME, summary, findings, statistics={"lines": lines, "found": counts}, anomalies=anomalies
@@ -85,7 +85,7 @@ def _event_lines(path: Path) -> Iterator[str]:
 
 
 def logs_in(directory: Path) -> Mapping[str, Iterable[str]]:
-    """Return a lazy reader for each file in a directory. Symlinks are skipped, because they may be untrusted."""
+    """Return a lazy reader for each file in a directory. Symlinks are skipped, since they may point anywhere."""
     paths = sorted(path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
     return {str(path.relative_to(directory)): _lines(path) for path in paths}
 

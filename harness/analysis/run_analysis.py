@@ -42,14 +42,14 @@ from harness.text import plural
 from harness.verdict import Verdict, merge
 
 READING = "reading"
-"""The name of the result that is reported when the recorded run does not fit into memory."""
+"""The name of the placeholder result that is reported when the recorded run does not fit into memory."""
 
 
 def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = False) -> RunResult:
     """Check a recorded run and return its result.
 
-    Pass `live=True` when calling from the run itself, which has not saved its results yet. Otherwise, missing
-    results mean that the harness was killed. A checker that raises an exception gets the verdict `error`.
+    Normally, a missing results file means that the harness was killed. Pass `live=True` if the run is still in
+    progress and has not written that file yet. A checker that raises an exception gets the verdict `error`.
     Raises UsageError if the directory contains no run, and DamagedError if a file is damaged.
     """
     scenario, state = recording.scenario, recording.state or RunState()
@@ -108,8 +108,8 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     history, reports = recording.history, recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
-        # The nodes' event reports are incomplete, so the epochs and offsets in replies cannot be interpreted:
-        # a new primary may have acknowledged an entry from an older epoch.
+        # Ignore the log positions (epoch and offset) in replies. They are ambiguous without the nodes' complete
+        # event reports, because a new primary may acknowledge an entry that was written in an older epoch.
         history = without_positions(history)
     return RecordedRun(
         contract=recording.system.contract().under(recording.injections),
@@ -151,7 +151,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
 
 
 def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[str, CheckResult]:
-    """If the events that the nodes reported exceeded their size limit, check those that were recorded."""
+    """If the nodes' event reports were truncated at their size limit, check the run up to that point."""
     reports = recording.reports
     if reports.cut_ns is None:
         return {}
@@ -159,11 +159,11 @@ def _check_before_truncation(run: RecordedRun, recording: Recording) -> Mapping[
     early = replace(
         run, history=ended, events=reports.before_cut, reports=True, statuses=(), final_primary=None
     )
-    until = f"the evidence reached its limit at {reports.cut_ns / 1e9:.3f} s; until then"
+    until = f"the node events reached their size limit at {reports.cut_ns / 1e9:.3f} s; until then"
     return {
         each.checker: replace(each, summary=f"{until}, {each.summary}")
         if each.verdict is Verdict.FAILED
-        else not_applicable(each.checker, f"{until} it proves no violation")
+        else not_applicable(each.checker, f"{until}, they show no violation")
         for each in checking.run_event_checkers(early)
     }
 
@@ -235,7 +235,7 @@ def _conclude(
     )
     if state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))
-    # Take all loss statistics from one checker, because other checkers use the same names with other meanings.
+    # Only the first checker that counts lost writes is used. Others use the same names for different statistics.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
 
@@ -280,7 +280,7 @@ def _finding(name: str, answer: Answer) -> Finding:
     finding = Finding(verdict=answer.verdict, title=f"{name}: {answer.seen}", lines=answer.lines)
     if answer.verdict is Verdict.PASSED:
         return finding
-    outcome = "contradicts" if answer.verdict is Verdict.FAILED else "does not show"
+    outcome = "contradicts" if answer.verdict is Verdict.FAILED else "does not confirm"
     sentence = f"The run {outcome} what the scenario expects under '{name}'."
     plain = Diagnosis(clause=name, title=answer.seen, sentence=sentence, steps=steps_of(answer.lines))
     return replace(finding, diagnosis=answer.diagnosis or plain)

@@ -1,8 +1,8 @@
 """Evaluates the preconditions of the steps in a scenario, such as "the primary acknowledged a write".
 
 Each step injects one fault. During a run, a step waits until its preconditions are met. Afterwards, the analysis
-evaluates them again on the recording. A correct system must be able to meet them. For example, if a server is
-allowed to block writes, the precondition is only that clients kept sending writes.
+evaluates them again on the recording. A precondition never demands more than a correct system must do. For
+example, if a server may block writes, the precondition requires only that clients kept sending them.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -24,16 +24,16 @@ from harness.scenario.scenario import Precondition, PreconditionKind
 from harness.text import plural
 
 BLOCKED_LATENCIES = 5
-"""Writes count as blocked only after this many times their usual latency."""
+"""Writes count as blocked only after clients have waited this many times the usual write latency."""
 
 STEPPED_DOWN_SAMPLES = 2
 """A primary counts as having stepped down once this many consecutive status samples show another role."""
 
 SILENT_START_S = 15.0
-"""The startup time assumed for a server that never answers. Some servers do not answer without their peers."""
+"""The startup time assumed for a server that never answers, which may happen while its peers are down."""
 
 CONNECT_S = 0.6
-"""The time that a replica with a blank disk is given to start copying data, after it first answers."""
+"""A replica with a blank disk is assumed to start copying data this many seconds after it first responds."""
 
 
 class Observed(Struct, frozen=True):
@@ -94,7 +94,7 @@ def evaluate(
 
 @dataclass(frozen=True)
 class _Window:
-    """The interval and the nodes to which a precondition refers. `when` describes the interval for messages."""
+    """The time interval and the nodes that a precondition is about. `when` describes the interval in messages."""
 
     precondition: Precondition
     injection: Injection
@@ -132,7 +132,7 @@ class _Window:
         return next((each.offset for each in earlier if each.node in self.nodes and each.offset), None)
 
     def went_elsewhere(self, write: Operation) -> bool:
-        """Return whether a write went to another node. If its node is unknown, use the sampled roles."""
+        """Return whether a write went to a node outside `nodes`. If its node is unknown, guess from its time."""
         if not self.nodes:
             return False
         return write.node not in self.nodes if write.node else write.call_ns > self.replaced_ns
@@ -188,7 +188,6 @@ def _successor(window: _Window) -> PreconditionResult:
 
 
 def _tried(window: _Window) -> PreconditionResult:
-    """Check that clients kept attempting writes for long enough."""
     writes = [
         write
         for write in window.observed.writes
@@ -207,7 +206,7 @@ def _tried(window: _Window) -> PreconditionResult:
         did = f"acknowledged {len(acknowledged):,}, the first after {gave_up_s:.2f} s"
     if stepped_down_s is not None:
         did += f", and stepped down after {stepped_down_s:.1f} s"
-    tried = f"clients tried {plural(len(writes), 'write')} for {waited_s:.1f} s"
+    tried = f"clients attempted {plural(len(writes), 'write')} for {waited_s:.1f} s"
     return PreconditionResult(
         that=PreconditionKind.TRIED,
         met=met or len(acknowledged) >= window.precondition.count or stepped_down_s is not None,
@@ -247,13 +246,13 @@ def _returned(window: _Window) -> PreconditionResult:
 
 
 def _ran(window: _Window) -> PreconditionResult:
-    """Check that a server ran long enough. Count from its first answer, by which time its timers are running."""
+    """Check that a server ran long enough. Measure from its first response, which shows that it has started."""
     wanted_s, took_s = window.precondition.seconds, window.seconds(window.until_ns)
     if not window.answers:
         text = f"{window.who} ran for {took_s:.1f} s {window.when}, and never answered"
         return window.fact(text, met=took_s >= wanted_s + max(SILENT_START_S, wanted_s))
     met = window.up_s() >= wanted_s or len(window.acknowledged()) >= window.precondition.count
-    return window.fact(f"{window.who} answered for {window.up_s():.1f} s {window.when}", met=met)
+    return window.fact(f"{window.who} was responsive for {window.up_s():.1f} s {window.when}", met=met)
 
 
 def _caught_up(window: _Window) -> PreconditionResult:
@@ -268,13 +267,15 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 
 def _rebuilding(window: _Window) -> PreconditionResult:
-    """Check that a node is still copying data. Assume so if it is silent, as many servers are while they copy."""
+    """Check that a node is still copying data. Many servers do not respond while copying, so silence counts."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
-        return window.fact(f"{window.who} had not joined the cluster, so its copy had not begun", met=False)
-    state = "still lacked data that it had before" if had and window.answers else "had shown no complete copy"
+        return window.fact(f"{window.who} had not joined the cluster or begun to copy data", met=False)
+    state = (
+        "still lacked data that it had before" if had and window.answers else "had not reported a full copy"
+    )
     text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 
@@ -295,7 +296,7 @@ def _needed_room(window: _Window) -> PreconditionResult:
         text = f"{nodes} acknowledged {plural(count, 'write')} on its full disk, and needed no new space"
         return replace(window.fact(text, met=False), applies=False)
     if window.injection.injection_proven and not window.injection.spared:
-        return window.fact(f"{nodes} needed room on its full disk", met=True)
+        return window.fact(f"{nodes} needed more space on its full disk", met=True)
     return _took_effect(window)
 
 

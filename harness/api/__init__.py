@@ -3,8 +3,8 @@
     from harness.api import Machine, NodeError, Reply
 
 Plugins should import only from this package, because the modules inside it may move. To test a new database,
-subclass `System`; `docs/reference/adapter-api.md` describes what such an adapter needs. The module `generator`
-has functions that limit and pace a workload, and the module `servers` has helpers for real database servers.
+write an adapter: a subclass of `System`, as described in `docs/reference/adapter-api.md`. The module `generator`
+controls the number and rate of a workload's operations, and `servers` has helpers for real database servers.
 """
 
 from harness.api import generator, servers, sharing

@@ -1,7 +1,7 @@
 """The base class of backends, which provide the machines that a cluster runs on.
 
-Examples are `local`, `sim` and `ssh`. The records `Host` and `Hosts` describe the user's own hosts for a backend
-that logs in to them. They contain no secrets, because passwords come from the environment (see
+Examples are `local`, `sim` and `ssh`. `Host` and `Hosts` describe hosts that the user provides and that a backend
+logs in to. They contain no secrets, because passwords come from environment variables (see
 `docs/how-to/use-your-hosts.md`).
 """
 
@@ -66,7 +66,7 @@ class Backend(Plugin):
     entry_point_group = "acked.backends"
 
     no_shell: str = ""
-    """If the nodes are only addresses of existing servers, the message that explains why no program can run."""
+    """Set only by a backend that cannot run programs on the nodes: an error message that explains why."""
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -74,9 +74,9 @@ class Backend(Plugin):
 
     @property
     def patience_s(self) -> float:
-        """The extra seconds that slow machines get for startup, each injection, each heal and the recovery.
+        """The seconds added on slow machines to the timeouts for startup, injection, healing and recovery.
 
-        The scenario's clock is paused during each injection and each heal, so that the steps keep their order.
+        The scenario's clock is paused while a fault is injected or healed, so that a delay cannot reorder steps.
         """
         return 0.0
 
@@ -105,7 +105,7 @@ class Backend(Plugin):
         return nullcontext()
 
     def new_event_loop(self) -> AbstractEventLoop:
-        """Return an event loop on which the seed determines the whole run. Only a simulator implements this."""
+        """Return a deterministic event loop, so that a seed reproduces a run. Only a simulator implements this."""
         raise NotImplementedError
 
     def on_hosts(self, hosts: Hosts) -> "Backend":

@@ -92,7 +92,7 @@ class PowerControl(Protocol):
 
 
 class ClockReading(Struct, frozen=True, kw_only=True):
-    """A machine's monotonic clock, and its wall clock in nanoseconds since 1970."""
+    """A reading of a machine's two clocks. The wall clock counts nanoseconds since 1970."""
 
     monotonic_ns: int
     wall_ns: int
@@ -136,7 +136,7 @@ class SealedDisk(Protocol):
 
 
 class DiskFault(enum.StrEnum):
-    """The faults that a disk can have. Below, `amount` is the argument of `FaultyDisk.break_disk`."""
+    """The faults that a disk can have. Some use the argument `amount` of `FaultyDisk.break_disk`."""
 
     LYING_FLUSH = "lying flush"
     """Flushes succeed but make nothing durable. The data becomes durable when the fault ends."""
@@ -145,9 +145,9 @@ class DiskFault(enum.StrEnum):
     FULL = "full"
     """There is room for no more than `amount` bytes."""
     SLOW = "slow"
-    """Each flush takes `amount` nanoseconds longer. Its data is not durable before it ends."""
+    """Each flush takes `amount` nanoseconds longer. The data is not durable until the flush has finished."""
     VOLATILE = "write cache"
-    """A power cut also discards direct writes made since the last flush. Only a power cut may end this fault."""
+    """A power cut also discards unflushed direct writes (O_DIRECT). This fault lasts until the next power cut."""
 
 
 class DiskProbe(Struct, frozen=True, kw_only=True):
@@ -165,15 +165,16 @@ class DiskProbe(Struct, frozen=True, kw_only=True):
 
 @runtime_checkable
 class FaultyDisk(Protocol):
-    """A machine whose disk supports each `DiskFault`. A power cut or a wipe may end the faults."""
+    """A machine whose disk supports each `DiskFault`. A power cut or a wipe may end any active disk fault."""
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         """Start a fault under the name `key`. Several faults can be active at once."""
 
     async def heal_disk(self, key: str) -> bool:
-        """End the fault of `key`. Return True unless another key has the same fault. Safe to call twice.
+        """End the fault named `key`. Return False if another fault of the same kind is still active.
 
-        A one-time fault that has not taken effect yet is canceled. Damage that was already done remains.
+        A one-time fault, such as a flush error, is canceled if it has not occurred yet. Damage that was already
+        done remains. Safe to call twice.
         """
 
     async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
@@ -188,10 +189,10 @@ class FaultyDisk(Protocol):
 
 @runtime_checkable
 class StallsFlushes(Protocol):
-    """A machine whose disk can keep all flushes from finishing, unless `Cluster.missing` lists this capability.
+    """A machine that can stall flushes, which means that no flush finishes until the stall ends.
 
-    The machine ends a stall early if another action requires it. For example, a process cannot be killed while it
-    waits for a flush.
+    If `Cluster.missing` lists this capability, it is unavailable even though the methods exist. The machine may
+    end a stall early, for example to kill a process, which is impossible while the process waits for a flush.
     """
 
     async def stall_flushes(self, key: str) -> None:
@@ -201,7 +202,7 @@ class StallsFlushes(Protocol):
         """Return how long a stall has lasted. Raises NodeError if a test flush finishes despite the stall."""
 
     async def release_flushes(self, key: str) -> bool:
-        """End a stall. Return False if another remains, or True once flushes finish again. Safe to call twice."""
+        """End a stall. Return False if another stall is active, or True once flushes finish again. Idempotent."""
 
 
 @runtime_checkable
@@ -223,7 +224,7 @@ class CountsDiskUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Return the system's number of writes or of flushes, depending on which of the two `fault` affects."""
+        """Return the system's flush count if `fault` affects flushes, or its write count if it affects writes."""
 
 
 @runtime_checkable
@@ -231,9 +232,10 @@ class RottingDisk(Protocol):
     """A machine that can flip bits on its disk, to imitate bit rot."""
 
     async def rot(self, bits: int) -> int:
-        """Flip random bits of durable data, and return how many flips are visible in files.
+        """Flip random bits of durable data, and return how many of the flips changed the contents of a file.
 
-        The result is 0 only if no data is durable. Raises NodeError if the disk is inaccessible without power.
+        Returns 0 only if there is no durable data. Raises NodeError if the disk is unreadable because the machine
+        is powered off.
         """
 
 
@@ -248,13 +250,13 @@ class WriteCache(Protocol):
 
 @runtime_checkable
 class Switch(Protocol):
-    """A network that can drop all traffic on a link, outside the machines."""
+    """A network that can drop all traffic on a link. Packets are dropped between the machines, not on them."""
 
     async def cut(self, key: str, links: Collection[Link]) -> None:
-        """Drop all packets on `links`, of every protocol, under the name `key`. The links of all keys add up."""
+        """Drop all packets on `links`, whatever their protocol, until `restore_links(key)` is called."""
 
     async def restore_links(self, key: str) -> None:
-        """Undo the `cut` of `key`. Links that another key has cut remain blocked."""
+        """Unblock the links that were cut under `key`, unless they are also cut under another key."""
 
     async def dropped(self) -> Mapping[Link, int]:
         """Return the number of dropped packets for each link that is currently cut."""
@@ -290,10 +292,10 @@ class TrafficShaper(Protocol):
     """A network that can delay, lose, duplicate, reorder and throttle packets."""
 
     async def shape(self, key: str, links: Collection[Link], faults: PacketFaults) -> None:
-        """Impair `links` under the name `key`. The impairments of all keys add up."""
+        """Impair `links` until `unshape(key)` is called. The impairments of overlapping faults add up."""
 
     async def unshape(self, key: str) -> None:
-        """Remove the impairments of a key. Safe to call twice."""
+        """Remove the impairments that were added under `key`. Safe to call twice."""
 
     async def shaped(self) -> Mapping[Link, PacketCounts]:
         """Return the counts for each link that is currently impaired."""
@@ -307,7 +309,7 @@ class Cloggable(Protocol):
         """Hold back all packets on `links`, under the name `key`."""
 
     async def unclog(self, key: str) -> None:
-        """Deliver the delayed packets in order, except on links that another key clogs. Safe to call twice."""
+        """Deliver the queued packets in order, except on links that another fault clogs. Safe to call twice."""
 
     async def held(self) -> Mapping[Link, int]:
         """Return the number of delayed packets for each link that is currently clogged."""
@@ -318,7 +320,10 @@ class ResetsConnections(Protocol):
     """A network that can reset connections, like a firewall that has lost its state."""
 
     async def connections(self, one: str, other: str) -> Collection[int]:
-        """Return the ids of the open connections between two machines, or CLIENTS. An id is never reused."""
+        """Return the ids of the open connections between two machines. Either end may be `CLIENTS`.
+
+        An id is never reused.
+        """
 
     async def reset(self, one: str, other: str) -> None:
         """Reset all connections between `one` and `other`. Both ends notice, and data in flight is discarded."""

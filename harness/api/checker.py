@@ -4,9 +4,9 @@ A checker is a pure function from a `RecordedRun` to a `CheckResult`, which cont
 finding may have a `Diagnosis`, which lets Acked group findings with the same cause. An `Expectation` checks one
 entry of a scenario's `expect` field.
 
-A fault normally declares its effects, such as "the disk was lost". One that does not may have done anything, so
-`apply_undeclared_faults` checks such a run twice: as if the fault had no effect, and as if it had every effect.
-A violation is reported only if it appears both times. Otherwise it becomes inconclusive.
+A fault normally declares its effects, such as "the disk was destroyed". If it does not, `apply_undeclared_faults`
+checks the run twice: once assuming that the fault had no effect, and once assuming that it had every possible
+effect. A violation is reported only if both checks find it. Otherwise, the finding is inconclusive.
 """
 
 from abc import abstractmethod
@@ -37,14 +37,14 @@ class ExplanationStep(Struct, frozen=True):
     """The time of the step. None if the step has no time, or if `text` includes the time."""
     text: str
     kind: str = ""
-    """A few words joined by hyphens, without node names, keys or times. Set it only for a step that distinguishes
-    one defect from another. The kinds of all steps together are the *shape* of the explanation."""
+    """A label of a few hyphenated words, without node names, keys or times. Set it only if the step helps to tell
+    different defects apart. The set of all these labels is called the *shape* of the explanation."""
     decisive: bool = False
     """The guarantee was violated at this step."""
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """Which rule was violated, and why. Findings with the same clause and shape may share one diagnosis."""
+    """Which rule was violated, and why. Findings with the same rule and explanation shape may share one."""
 
     clause: str
     """The violated rule, in a few words joined by hyphens."""
@@ -63,9 +63,9 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     follows: tuple[str, ...] = ()
     """Other causes that could explain these findings: "checker", "checker/clause" or "checker/clause/shape"."""
     through: Sequence[Sequence[int]] = ()
-    """Groups of operation ids. A cause in `follows` applies only if it affected an operation in every group."""
+    """Sets of operation ids. A cause in `follows` is accepted only if it affected an operation in each set."""
     consequence: tuple[int, str, str] | None = None
-    """Replaces `title` if these findings are listed under another cause: (count, singular text, plural text)."""
+    """A count with its singular and plural noun. It replaces `title` if another cause explains these findings."""
 
 
 def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
@@ -100,20 +100,20 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     workload: Workload
     injections: Sequence[Injection]
     events: Sequence[NodeEvent]
-    """What the nodes reported about their logs and roles, in time order. Empty unless `reports` is true."""
+    """The node events: what the nodes reported about their logs and roles, in time order."""
     reports: bool
-    """The system reports such node events, and all of them were recorded."""
+    """The system reports node events, and all of them were recorded. If False, `events` is empty."""
     final_primary: str | None
-    """The primary after the last heal. A write has survived if it is in the final state of this node. None if
-    there was no primary, or if another node took over while the final state was being read."""
+    """The primary after the last fault was healed. A write has survived if it is in this node's final state.
+    None if there was no primary, or if another node took over while the final state was being read."""
     recovered: bool | None
-    """A write was acknowledged within `recovery_s` after the last heal. None if recovery was interrupted."""
+    """A write was acknowledged within `recovery_s` after all faults were healed. None if the wait ended early."""
     settled: bool | None
     """All nodes had applied the same entries after recovery. None if that is unknown or a node was catching up."""
     stopped_ns: int
     """When the clients stopped, or `final_cut_ns` if that is later. The final reads begin after this time."""
     final_cut_ns: int = 0
-    """If the scenario ends by cutting the power of all nodes, the time of that cut. Recovery is tested later."""
+    """The time at which the power of all nodes was cut, if the scenario ends that way. Recovery follows it."""
     cut_short: bool = False
     """An interrupt or an error stopped the clients, so faults may have ended early or never been injected."""
     statuses: Sequence[StatusSample] = ()
@@ -121,36 +121,36 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     first_primary: str | None = None
     """The primary when the clients started, if known."""
     last_primary: str | None = None
-    """The primary at the time when the clients stopped, if known and if a fault still kept some node down."""
+    """The primary at the time when the clients stopped. Set only if a fault kept some node down at that time."""
     protected: bool | None = None
-    """After recovery, a write was acknowledged with the full number of copies. None if this was not tested."""
+    """After recovery, a write was acknowledged with all required replicas. None if this was not tested."""
     recovery_s: float = 20.0
     recovery_expected: bool = True
     counted: tuple[str, ...] = ()
-    """The nodes whose logs an election could rely on (`NodeStatus.counts`) when recovery timed out."""
+    """If recovery timed out, the nodes whose logs could count in an election (see `NodeStatus.counts`)."""
     stalled_primary: str | None = None
-    """The primary that acknowledged no write during recovery, although it and enough replicas answered."""
+    """A primary that acknowledged no write during recovery, although it and enough replicas were reachable."""
     catching_up: Mapping[str, int | None] = {}
     """The nodes that were still catching up when the wait for recovery ended, each with its offset if known."""
     inspections: Mapping[str, Inspection] = {}
-    """What the system's own tool found in the files of each node at the end."""
+    """The result of checking each node's files with the database's own tool at the end of the run."""
     clock_error_ns: int = 0
     """The largest difference between the clocks of two nodes or clients."""
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
-    """The system's processes that exited although no fault ended them."""
+    """The system's processes that exited without being killed by a fault."""
     external_kills_possible: bool = True
     """Something outside the run may have killed a process. False in a simulation."""
     sealed: bool = False
     """Only the nodes and the faults can have written to the disks."""
     shortest_timeout_s: float = 0.0
     impossible: Mapping[Effect, str] = {}
-    """The effects of faults that were skipped, each with the reason why the backend cannot cause it."""
+    """The effects that this backend cannot cause, each with the reason. Faults that need them were skipped."""
     guarantee: Guarantee | None = None
     """The scenario's additional guarantee. If there is one, no loss is permitted, whatever the contract says."""
     limits: Limits = Limits()
 
     def derived(self, make: "Callable[[RecordedRun], T]") -> T:
-        """Return `make(run)`. The run caches the result, so that checkers can share an index."""
+        """Return `make(self)`. The result is cached, so that checkers can share data such as an index."""
         if make not in self._derived:
             self._derived[make] = make(self)
         found: T = self._derived[make]
@@ -162,7 +162,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def rescue(self) -> Injection | None:
-        """The promotion that Acked forced at the end of the run, or None if none was needed."""
+        """The promotion that Acked forced at the end of the run to get a primary, or None if none was needed."""
         return next(
             (each for each in self.injections if each.compared and each.from_ns >= self.final_cut_ns), None
         )
@@ -240,7 +240,7 @@ class Checker(Plugin):
     name: str
 
     needs_only_events: bool = False
-    """The checker needs only node events, and no data from the end of the run. Only for built-in checkers."""
+    """The checker needs only node events, not the final state. Only built-in checkers may set this."""
 
     def __init__(self, options: Mapping[str, Any] = {}) -> None:
         """Read the user's options, or raise SettingError. By default there are no options."""
@@ -276,7 +276,7 @@ class OfInjection(Protocol):
 
     @property
     def injection(self) -> str:
-        """The injection's `as` name or the name of its fault. The scenario parser rejects an unknown name."""
+        """The name that the scenario gives the injection with `as`, or else the name of its fault."""
 
 
 class Expectation(Struct, frozen=True, kw_only=True):
@@ -308,7 +308,7 @@ def broken(seen: str, *lines: str, **statistics: float) -> Answer:
 def why(run: RecordedRun) -> str | None:
     """Return a sentence that names the faults without declared effects, or None if there are none."""
     names = [f"{injection.fault} (injection {injection.id})" for injection in _undeclared(run)]
-    return f"no effects are declared for {', '.join(names)}, which may have done anything" if names else None
+    return f"no effects are declared for {', '.join(names)}, so any effect is possible" if names else None
 
 
 def assume_all_effects(run: RecordedRun) -> RecordedRun:
@@ -326,7 +326,7 @@ def assume_all_effects(run: RecordedRun) -> RecordedRun:
 
 
 def apply_undeclared_faults(check: Callable[[RecordedRun], CheckResult], run: RecordedRun) -> CheckResult:
-    """Run a check. A violation becomes inconclusive if a fault without declared effects might permit it."""
+    """Run a check. A violation becomes inconclusive if a fault with undeclared effects could explain it."""
     result, reason = check(run), why(run)
     if reason is None or result.verdict is not Verdict.FAILED:
         return result

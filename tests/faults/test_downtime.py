@@ -166,7 +166,7 @@ def test_a_power_cut_of_a_machine_that_is_already_off_is_idle_and_leaves_it_off(
         world, one, other = FakeWorld(), PowerCut({}), PowerCut({})
         await one.inject(world, N1)
         assert not await other.suits(world, "n1")
-        assert await other.inject(world, N1) == (idle("n1 had no power already", "n1"),)
+        assert await other.inject(world, N1) == (idle("n1 was already powered off", "n1"),)
         assert await other.evidence(world, N1) == ()
         await other.heal(world, N1)
         assert not world["n1"].on, "the power is the other fault's to restore"

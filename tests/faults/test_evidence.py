@@ -129,7 +129,7 @@ def test_a_partition_does_not_expect_answers_of_machines_without_power() -> None
         assert "n2" not in opened.what
         (healed,) = await cut.heal(world, N1)
         assert healed.shown
-        assert healed.what == "open again, by pings: n1 - n3"
+        assert healed.what == "pings show that these links are open again: n1 - n3"
 
     run(scenario)
 
@@ -310,7 +310,7 @@ def test_slow_is_idle_on_a_paused_or_crashed_node() -> None:
         fault = Slow({"share": 0.5, "period_s": 0.02})
         await fault.inject(world, ("n1", "n2"))
         assert await fault.evidence(world, ("n1", "n2")) == (
-            idle("n1 was paused by another fault all the time", "n1"),
+            idle("n1 was paused by another fault the whole time", "n1"),
             idle("nothing ran on n2", "n2"),
         )
         await fault.heal(world, ("n1", "n2"))
@@ -357,7 +357,7 @@ def test_a_promotion_is_confirmed_by_the_node_itself() -> None:
         (healed,) = await fault.heal(world, ("n2",))
         assert healed.shown
         for targets in ((), ("n1", "n2")):
-            with pytest.raises(NodeError, match="one node can be promoted"):
+            with pytest.raises(NodeError, match="a promotion needs one target"):
                 await fault.inject(world, targets)
 
     run(scenario)

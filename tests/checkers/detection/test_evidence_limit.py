@@ -66,7 +66,9 @@ def test_a_forbidden_loss_after_the_limit_is_found(tmp_path: Path) -> None:
 def test_a_violation_that_the_reports_proved_before_the_limit_still_counts(tmp_path: Path) -> None:
     result = late_failover(tmp_path, "quorum", "{bug: ack-before-local-flush}")
     (copies,) = (check for check in result.checks if check.checker == "copies")
-    assert copies.verdict is Verdict.FAILED and copies.summary.startswith("the evidence reached its limit")
+    assert copies.verdict is Verdict.FAILED and copies.summary.startswith(
+        "the node events reached their size limit"
+    )
 
 
 def test_a_permitted_loss_after_the_limit_is_counted_and_passes(tmp_path: Path) -> None:

@@ -145,9 +145,9 @@ def test_a_requested_checker_that_does_not_apply_is_inconclusive(directory):
     summaries = {check["checker"]: check["summary"] for check in result["checks"]}
     assert (
         summaries["linearizable"]
-        == "asked for, but not applicable: the contract does not guarantee linearizable reads"
+        == "requested, but not applicable: the contract does not guarantee linearizable reads"
     )
-    assert summaries["plain"] == "asked for, but not applicable: it is Sunday"
+    assert summaries["plain"] == "requested, but not applicable: it is Sunday"
 
 
 def check_with(*checkers):

@@ -12,10 +12,10 @@ def test_a_log_line_that_matches_a_pattern_is_a_violation(tmp_path):
     (tmp_path / "n1" / "node.log").write_bytes(b"started\npanic: \xff oh\nchecksum 1\npanic: again\n")
     (tmp_path / "n2.log").write_text("checksum 2\n")
     result = search(logs_in(tmp_path), compile_patterns(["^panic", "checksum [23]", "assert"]), Mask())
-    assert (result.verdict, result.summary) == (Verdict.FAILED, "5 lines of 2 logs: 3 found")
+    assert (result.verdict, result.summary) == (Verdict.FAILED, "searched 5 lines in 2 logs: 3 matched")
     assert [(each.title, each.lines) for each in result.findings] == [
-        ("2 lines of logs with ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
-        ("1 line of logs with checksum [23]", ("n2.log:1: checksum 2",)),
+        ("2 log lines matching ^panic", ("n1/node.log:2: panic: \\xff oh", "n1/node.log:4: panic: again")),
+        ("1 log line matching checksum [23]", ("n2.log:1: checksum 2",)),
     ]
     assert result.statistics["found"] == {"^panic": 2, "checksum [23]": 1, "assert": 0}
 
@@ -63,7 +63,7 @@ def test_symbolic_links_among_logs_are_not_followed(tmp_path):
 
 def test_only_the_first_matching_lines_are_shown():
     (found,) = search({"n1": ["panic\n"] * 100}, compile_patterns(["panic"]), Mask()).findings
-    assert (found.title, len(found.lines)) == ("100 lines of logs with panic", 5)
+    assert (found.title, len(found.lines)) == ("100 log lines matching panic", 5)
 
 
 def test_an_invalid_regular_expression_is_a_usage_error():

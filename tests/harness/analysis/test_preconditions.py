@@ -46,11 +46,11 @@ def problems(
 def test_a_run_with_writes_and_evidence_is_accepted() -> None:
     assert problems(FINISHED, INJECTION, INJECTION) == []
     result = check_preconditions(FINISHED, [INJECTION], acknowledged=7, planned=1)
-    assert result.summary == "7 writes of clients, 1 fault with evidence"
+    assert result.summary == "7 client writes acknowledged, 1 fault took effect"
 
 
 def test_each_unmet_precondition_of_a_run_has_its_own_finding() -> None:
-    assert problems(acknowledged=0) == ["no write of a client was acknowledged"]
+    assert problems(acknowledged=0) == ["no client write was acknowledged"]
     assert problems(None) == ["the harness was killed before the run was over"]
     assert problems(replace(FINISHED, interrupted=True)) == ["the run was interrupted"]
     assert problems(replace(FINISHED, recovered=False)) == [
@@ -106,7 +106,7 @@ def test_an_idle_generated_fault_is_accepted_if_another_fault_had_an_effect() ->
     result = check_preconditions(
         FINISHED, [INJECTION, IDLE, NEVER], acknowledged=7, planned=3, generated=True
     )
-    assert result.summary == "7 writes of clients, 1 fault with evidence, 2 idle"
+    assert result.summary == "7 client writes acknowledged, 1 fault took effect, 2 had no effect"
     assert problems(FINISHED, IDLE, NEVER, generated=True) == [
         "no fault had any effect while the clients ran | nothing ran there | nothing ran there"
     ]

@@ -299,7 +299,7 @@ def test_a_run_without_an_acknowledged_write_is_inconclusive(tmp_path: Path) -> 
     fake.system.before_append = only_the_harness
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert "no write of a client was acknowledged" in fake.found(result)
+    assert "no client write was acknowledged" in fake.found(result)
     assert result.unknown > 0
 
 

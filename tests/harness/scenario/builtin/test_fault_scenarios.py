@@ -239,7 +239,7 @@ def test_a_pause_without_a_successor_is_inconclusive_also_when_it_is_checked_aga
     faults = tuple(replace(step, wait_s=1) for step in scenario.faults if step.fault != "promote")
     result = lifecycle.perform(Recording(tmp_path, replace(scenario, faults=faults)))
     assert (result.verdict, result.applies) == (Verdict.INCONCLUSIVE, True)
-    assert result.headline.startswith("a precondition was missed: no successor of n1 acknowledged a write")
+    assert result.headline.startswith("a precondition was not met: no successor of n1 acknowledged a write")
     assert run_analysis.analyze(Recording(tmp_path)).preconditions == result.preconditions
 
 

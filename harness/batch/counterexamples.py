@@ -1,7 +1,8 @@
 """Queues the findings of a batch for shrinking, and saves the shortest scenario that reproduces each one.
 
-A *finding* is a violation, identified by a *key* that names its root cause. If simulation reproduces the finding,
-the shrinker removes faults and individual operations. Otherwise it only removes faults and shortens the run.
+A *finding* is a violation, identified by a *key* that names its root cause. If a simulation can reproduce the
+finding, the shrinker removes both faults and client operations from the scenario. On real machines, the shrinker
+can only remove faults and shorten the run.
 """
 
 import time
@@ -24,8 +25,9 @@ SIMULATED_SEEDS = 3
 
 SIMULATED_TRIES = 400
 REAL_TRIES = 20
+"""The maximum number of runs that the shrinker may use on real machines."""
 REPEATS = 5
-"""On real machines, shrinking uses at most `REAL_TRIES` runs. The result is then run `REPEATS` more times."""
+"""How many times a shrunk scenario is run on real machines, to measure how often it reproduces the finding."""
 
 
 class ShrinkRequest(Struct, frozen=True, kw_only=True):
@@ -38,7 +40,7 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
     scenario: Scenario
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
-        """Save a scenario as the shortest so far. `more` sets additional fields of its record."""
+        """Save a scenario as the shortest so far. `more` sets other fields of the saved `ShrunkScenario`."""
         shortest = replace(
             _measure(scenario, self.key, system=self.subject, test_case=self.test_case), **more
         )
@@ -46,14 +48,15 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
         """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results cannot be saved."""
-        with Scratch(self.batch) as scratch:  # the disks of real machines might not fit elsewhere
+        # The system's temporary directory may be too small for the nodes' disks.
+        with Scratch(self.batch) as scratch:
             trials = _Trials(self, maker, scratch, time.monotonic() + limit_s)
             if not await trials.shrink_in_simulation() and not assembly.is_simulator(self.scenario.backend):
                 await trials.shrink_with_real_runs()
 
 
 class ShrinkQueue:
-    """The findings that await shrinking. `shrunk` has the system and key of each finding that needs none."""
+    """The findings that await shrinking. Findings listed in `shrunk`, as (system, key), are never queued."""
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
@@ -97,7 +100,7 @@ def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Sh
 
 
 class _Trials:
-    """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
+    """Executes the runs that shrink one finding. It stops at the monotonic time `end_s`, or when interrupted."""
 
     def __init__(self, order: ShrinkRequest, maker: Attempts, scratch: Path, end_s: float) -> None:
         self._order, self._executor, self._scratch, self._end_s = order, maker, scratch, end_s
@@ -119,7 +122,6 @@ class _Trials:
         return False
 
     async def shrink_with_real_runs(self) -> None:
-        """Shrink the finding, and count how often the shrunk scenario reproduces it."""
         best = await shrinker.shrink(self._order.scenario, self, REAL_TRIES)
         complete, repeated = not self._cut_short, 0
         self._order.save(best, complete=complete)
@@ -142,7 +144,6 @@ class _Trials:
         return bool(shown)
 
     async def record(self, scenario: Scenario) -> Path:
-        """Simulate a scenario, and return the directory of its recording."""
         await self._executor.record(scenario, directory := self._scratch / "recording", self._left_s())
         return directory
 
@@ -150,7 +151,10 @@ class _Trials:
         return 0.0 if self._executor.interrupts.stop.is_set() else self._end_s - time.monotonic()
 
     async def _shows(self, scenario: Scenario, *, keep: bool = False) -> bool | None:
-        """Return whether a run shows the finding, or None if time ran out. `keep` saves a run that shows it."""
+        """Run a scenario, and return whether it reproduces the finding, or None if time ran out.
+
+        With `keep`, the run's directory is kept if the finding was reproduced.
+        """
         if (left_s := self._left_s()) <= 0:
             self._cut_short = True
             return None

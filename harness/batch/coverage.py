@@ -1,9 +1,8 @@
 """Computes the coverage of a run, which guides fuzzing toward cluster states that it has not yet seen.
 
-Coverage is a set of *features*. Most features are strings with three parts: an event that a node reported, the
-approximate state of the cluster, and the active faults. An example is
-`stepped down, longest; 2 epochs, logs of 1 behind by few; during partition`. Each pair of fault types that were
-active at the same time is also a feature.
+Coverage is a set of strings called *features*. Most features have three parts: an event that a node reported (such
+as an election), the approximate state of the cluster, and the active faults. There is also a feature for each pair
+of fault types that were active at the same time.
 """
 
 import re
@@ -31,7 +30,7 @@ _NUMBERED = re.compile(r"\w*\d\w*")
 
 
 class _Cluster:
-    """The state of the cluster according to the events so far."""
+    """The state of the cluster, reconstructed from the events that its nodes have reported so far."""
 
     def __init__(self) -> None:
         self._ends: dict[str, tuple[int, int]] = {}
@@ -84,7 +83,6 @@ class _Cluster:
         return state + (", degraded" if self._degraded else "")
 
     def _rank(self, node: str) -> str:
-        """Describe how many nodes have a newer log than this node."""
         mine = self._ends.get(node, (0, 0))
         longer = sum(end > mine for name, end in self._ends.items() if name != node)
         return f"behind {longer}" if longer else "longest"

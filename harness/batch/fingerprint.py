@@ -21,18 +21,19 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
-"""In a directory, only these files and executables are hashed, because logs and reports change during a batch."""
+"""When a directory is hashed, only executables and files with these names count. This excludes logs and reports,
+which change while a batch runs."""
 
 
 class Fingerprints:
-    """Computes fingerprints. Each file and directory is read only once, so create a new object to see changes."""
+    """Computes fingerprints. File hashes are cached, so an instance does not notice later changes to a file."""
 
     def __init__(self) -> None:
         self._hash = functools.cache(_hash)
         self._servers = functools.cache(_servers)
 
     def of(self, *scenarios: Scenario) -> str:
-        """Return a hash of Acked, its plugins, this host's servers, and the files that the scenarios name.
+        """Return a hash of Acked, its plugins, the server binaries, and the files that the scenarios refer to.
 
         The hash cannot cover a server that is installed on another host.
         """
@@ -56,7 +57,7 @@ def _servers(system: str) -> tuple[Path, ...]:
 
 
 def _named(scenario: Scenario) -> Iterator[Path]:
-    """Yield the directory of each `file.py:Name`, and each file or directory that a setting or an option names."""
+    """Yield the paths that a scenario refers to. For a plugin given as `file.py:Name`, yield its directory."""
     values = [msgspec.to_builtins(msgspec.structs.replace(scenario, name="", description=""))]
     if plugins.is_yaml(scenario.system):
         settings = assembly.build(Path(scenario.system), scenario.settings, dict)
@@ -87,7 +88,7 @@ def _hash(path: Path) -> str:
 
 
 def _code_in(directory: Path) -> Iterator[Path]:
-    """Yield the code below a directory, without hidden directories, virtual environments and Acked's results."""
+    """Yield the code files in a tree, skipping hidden directories, virtual environments and Acked's results."""
     seen: set[str] = set()
     for home, directories, names in os.walk(directory, followlinks=True):
         foreign = seen and any(name == "pyvenv.cfg" or name.endswith(files.FILE) for name in names)

@@ -23,7 +23,8 @@ class Journal:
         self._earlier = {entry.summary.name: entry for entry in before.runs}
         self._runs, self.saved_s = 0, budget.spent_s
         self.unsaved: list[JournalEntry] = []
-        """Runs that appear in the reports but not in the journal. A resumed batch runs them again."""
+        """Runs that were interrupted or could not be written to the journal. They still appear in the reports,
+        but a resumed batch runs them again."""
         self.failure: str | None = None
         """The error that prevents the batch from continuing, such as a full disk."""
 
@@ -69,7 +70,7 @@ class Journal:
 def recover_violation(
     directory: Path, planned: PlannedRun, known: Sequence[KnownFinding]
 ) -> JournalEntry | None:
-    """Return the entry of a run that found a violation, but was not journaled because the batch crashed.
+    """Return the entry of a run if it found a violation but the batch crashed before recording it, or else None.
 
     Such a run is not repeated, because a second run might not reproduce the violation.
     """
@@ -81,7 +82,10 @@ def recover_violation(
 
 
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
-    """Return whether a run found a planted bug, or a violation that the user has not listed in `known`."""
+    """Return whether a run found a violation that is not in `known`, the list of violations the user accepts.
+
+    Finding a bug that was planted to test Acked always counts as a violation.
+    """
     return entry.summary.verdict is Verdict.FAILED and (
         entry.expects_violation or state_of([entry], known) is TestCaseState.FAILING
     )

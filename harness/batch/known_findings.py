@@ -1,5 +1,7 @@
 """Reads the file of known findings, in which a user lists violations that should not fail a nightly run.
 
+Each entry identifies a violation by its *key*, the name that Acked's reports give to the root cause:
+
 known:
   - {finding: KEY, test_cases: "*.redis.*", loses: true, issue: DB-123, reason: Redis replicates asynchronously.}
 """
@@ -27,13 +29,14 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
     """A finding that does not fail a nightly run."""
 
     finding: str
-    """The key that identifies the finding in reports, or a prefix of that key that ends before a slash."""
+    """The finding's key. A prefix also matches if it ends at a slash: `a/b` matches the key `a/b/c`."""
     issue: str
     reason: str
     test_cases: tuple[str, ...] = ("*",)
     """Glob patterns for the names of the test cases to which the entry applies."""
     loses: bool = False
-    """Whether the entry also accepts lost writes. A bug that loses writes can share its key with a milder bug."""
+    """Whether the entry also matches if writes were lost. This is off by default, so that accepting a harmless
+    bug does not hide a data loss that has the same key."""
 
     def covers(self, test_case: str) -> bool:
         """Return whether the entry applies to a test case."""
@@ -49,7 +52,7 @@ def entry_for(
 
 
 def load(path: Path) -> tuple[KnownFinding, ...]:
-    """Read the file. Raises UsageError with the file, line and field of each error."""
+    """Read a file of known findings. If it is invalid, raise a UsageError that gives the line of each error."""
     root = yaml_document.read(yaml_document.read_text(path), str(path))
     if root.value is None:
         return ()
@@ -78,7 +81,9 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
 
 def _key(node: YamlNode) -> str:
     if "*" in (key := fields.text(node)):
-        raise InvalidValue(f"{node} has a wildcard; allowed: a key, or its beginning up to a slash")
+        raise InvalidValue(
+            f"{node} has a wildcard; allowed: a key, or a prefix of a key that ends at a slash"
+        )
     if _RENAMED.match(key):  # an obsolete key would never match, and the finding would appear to be fixed
         renamed = key.replace("phantoms", "dirty_reads").replace("phantom", "dirty-read")
         raise InvalidValue(f"{node} is a key of Acked 0.2; write {renamed!r}")

@@ -1,7 +1,8 @@
 """Defines the records of a batch of runs, and derives the state of a test case from the records of its runs.
 
 A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
-has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run.
+has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run. A *planted bug*
+is a deliberate defect in the system under test, which checks that Acked can detect it.
 """
 
 import math
@@ -31,14 +32,15 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
     """One scenario in one mode, on one system and one backend."""
 
     name: FileName
-    """Identifies the test case across nightly runs, so it includes neither a version nor a setting."""
+    """Identifies the test case across nightly runs. It omits versions and settings, because they may change."""
     scenario: str
     system: str
     """The name that the nightly plan gives to the system."""
     mode: str
     backend: str
     rotation: int | None = None
-    """The number of the plan entry that defines the test case, if the entry runs only some test cases nightly."""
+    """Set if the test case belongs to a group whose members take turns on different nights. The value is the
+    number of the group's entry in the nightly plan."""
 
 
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -50,21 +52,22 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     seconds: float
     """The elapsed real time, including a retry."""
     commit: str = ""
-    """The commit of the system's source, if a nightly plan names the source."""
+    """The Git commit of the system under test, if the nightly plan says where its source code is."""
     hung: bool = False
     """True if the run was stopped at its time limit."""
     generated: bool = False
     """True if the fuzzer generated the scenario."""
     expects_violation: bool = False
-    """True if the run tests Acked itself with a planted bug. Its violations are not reported as findings."""
+    """True if the system has a planted bug. The run's violations are then not reported as findings."""
     known_bad_for: str = ""
-    """The name of the fault scenario, if the run's mode is unsafe under that scenario and must lose writes."""
+    """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
     features: tuple[str, ...] = ()
-    """The coverage that guides fuzzing."""
+    """The cluster states and fault combinations that the run covered. They guide fuzzing."""
     digest: str = ""
     """The hash of a simulation's recording."""
     summary: RunSummary
-    """The result. Its directories are relative to the batch's directory, and may have been pruned."""
+    """The run's result. It refers to directories, which may since have been deleted, by paths that are relative
+    to the batch's directory."""
 
 
 class BatchRecord(Struct, frozen=True, kw_only=True):
@@ -87,7 +90,7 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     updated: Moment
     finished: bool = False
     starts: int = 1
-    """One more than the number of times that the batch was resumed."""
+    """The number of times that the batch was started, including each time it was resumed."""
     runs: int = 0
     """The number of runs written to the journal. A journal with fewer runs is damaged."""
     missing: int = 0
@@ -159,7 +162,7 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 
 
 def loses(run: JournalEntry, key: str) -> bool:
-    """Return whether the violation with this key lost writes. A loss without a cause is attributed to all keys."""
+    """Return whether the violation with this key lost writes. If a loss has no known cause, every key counts."""
     summary = run.summary
     losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)
@@ -189,8 +192,8 @@ def is_conclusive(run: JournalEntry) -> bool:
 def state_of(runs: Iterable[JournalEntry], known: Sequence[KnownFinding]) -> TestCaseState:
     """Return the most severe state among the runs of one test case.
 
-    A test case with a planted bug passes if any run finds a violation. Generated faults often have no effect, so
-    an inconclusive or skipped fuzzing run counts only if no run was conclusive.
+    A test case with a planted bug passes if any run finds a violation. An inconclusive or skipped fuzzing run is
+    ignored unless the test case has no other runs, because random faults often have no effect.
     """
     states = [(run, _state(run, known)) for run in runs]
     if any(run.expects_violation and state is TestCaseState.PASSING for run, state in states):

@@ -4,7 +4,8 @@ When space is short, runs that passed are deleted first. The next to go are runs
 newer run, then runs with only known (accepted) findings, and finally all others. Within each group, the oldest run
 is deleted first.
 
-A directory is deleted only if it is not in use and its *manifest*, the list of files Acked created, covers it.
+Acked lists the files that it creates in a *manifest*. It never deletes a directory that contains other files, that
+is in use, or that the user has copied from its original location.
 """
 
 import functools
@@ -86,7 +87,7 @@ def choose_runs_to_delete(
 
 
 def remove(directory: Path) -> None:
-    """Delete a run's directory, unless it is in use, is a copy, or contains files that Acked did not create.
+    """Delete a run's directory, unless it is in use, was copied, or contains files that Acked did not create.
 
     Raises UsageError if the deletion fails.
     """
@@ -105,14 +106,14 @@ class KeepPolicy(Struct, frozen=True, kw_only=True):
 
 
 class Pruner:
-    """Tracks the runs below `root`, and deletes those that exceed the policy's limits. Copies are never pruned."""
+    """Tracks the runs below `root`, and deletes those that exceed the policy's limits."""
 
     def __init__(
         self, root: Path, policy: KeepPolicy, known: Sequence[KnownFinding] = (), kept: Iterable[KeptRun] = ()
     ) -> None:
         self._root, self._policy, self._known = root, policy, known
         self.kept = {run.directory: run for run in kept}
-        """The runs by their directory, which is relative to the root."""
+        """Maps each run's directory, relative to `root`, to the run."""
         self._batches: set[Path] = set()
 
     def add_batch(self, batch: Batch) -> None:
@@ -198,7 +199,7 @@ def discard_attempts(batch: Path, name: str) -> None:
 
 
 def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
-    """Delete the directory of an attempt and the files next to it, under the same conditions as `remove`.
+    """Delete an attempt's directory, scenario file and output files, with the same safety checks as `remove`.
 
     If `scenario` is false, the scenario file is kept, so that the run can be repeated.
     """

@@ -26,7 +26,7 @@ from harness.scenario import assembly
 from harness.verdict import Verdict
 
 BEFORE_NS = 5 * 10**9
-"""CPU starvation up to this long before a problem also counts, because it may have delayed a process's start."""
+"""CPU starvation that ended up to this long before a problem may still have caused it, by delaying a process."""
 
 
 class Retries:
@@ -39,7 +39,10 @@ class Retries:
         """Held by a retry that needs exclusive use of the host. No other run may start meanwhile."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run. A retry runs alone after CPU starvation, and also if the batch has no time limit."""
+        """Execute a run, and retry it if appropriate.
+
+        The retry gets the host to itself if the first attempt was starved of CPU or the batch has no time limit.
+        """
         task = asyncio.create_task(self._executor.make(planned, directory, self._budget.left_s))
         self._first_tries.add(task)
         task.add_done_callback(self._first_tries.discard)
@@ -90,7 +93,7 @@ def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> J
 
 
 def _shortage(directory: Path) -> StarvationPeriod | None:
-    """Return the worst CPU starvation that overlaps a problem of the run, if any."""
+    """Return the worst period of CPU starvation that coincided with a problem in the run, or None."""
     times = tuple(_problem_intervals(directory))
     found = [
         each
@@ -103,7 +106,7 @@ def _shortage(directory: Path) -> StarvationPeriod | None:
 
 
 def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:
-    """Yield the interval of each failed injection, heal or recovery. If there are none, yield the whole run."""
+    """Yield the time span of each failed injection, heal or recovery. If none failed, yield the whole run."""
     try:
         injections = json_lines.read_record(directory / RESULTS_FILE, RunResult).injections
         state = run_state.read(directory)

@@ -1,6 +1,7 @@
 """The main loop of a batch, which executes runs in parallel and shrinks the scenarios that find violations.
 
-A *suite* supplies the runs. A *finding* is a violation, identified by a *key* that names its root cause.
+A batch is a set of runs with one combined verdict and an optional time budget. A *suite* is the object that
+supplies the runs. A *finding* is a violation, identified by a *key* that names its root cause.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 
 SAVE_EVERY_S = 5.0
-"""How often the progress is saved. If a batch is killed, at most this much elapsed time goes unrecorded."""
+"""How often the progress is saved. If a batch is killed, the time since the last save is not counted."""
 
 
 class Watcher(Protocol):
@@ -104,7 +105,6 @@ class Runner:
         return self._journal.close(interrupted=self._executor.interrupts.stop.is_set())
 
     def _fill_jobs(self) -> None:
-        """Start tasks until `jobs` are running. Each task shrinks a finding or executes the next run."""
         while len(self._tasks) < (jobs := self._settings.jobs):
             busy = set(filter(assembly.is_exclusive, self._tasks.values()))
             planned = self._next = self._next or self._resume(busy)
@@ -125,7 +125,7 @@ class Runner:
                 return
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
-        """Return the suite's next run that is not yet recorded. Recorded results are replayed to the suite."""
+        """Return the next run that is not in the journal. Give the suite the saved results of earlier runs."""
         left_s, record = self._budget.left_s, self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
             if entry := self._journal.replay(planned):
@@ -150,13 +150,14 @@ class Runner:
             retention.discard_attempts(self._directory, planned.name)
 
     async def _make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run. If a simulation kept no files but shows a new finding, repeat it and keep the files."""
+        """Execute a run. If a simulation has a new finding but saved no files, run it again to save them."""
         earlier = [task for task in self._tasks if task in self._simulated_seeds]
         if planned.purpose is Purpose.FUZZING and assembly.is_simulator(planned.scenario.backend):
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
-            await asyncio.wait(earlier)  # a lower seed with the same finding should be the one that is shrunk
+            # If several seeds produce the same finding, let the lowest seed report it first.
+            await asyncio.wait(earlier)
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)
             shown = await self._executor.make(kept, directory, self._budget.left_s)

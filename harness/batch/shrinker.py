@@ -1,8 +1,9 @@
 """Shrinks a failed run to the fewest faults and operations that still cause the violation.
 
-The shrinker first turns the run's operations into a script with fixed times, so that it can drop any operation
-without moving the others. It simulates each smaller scenario, and keeps it if the violation recurs with the same
-root cause. A real run is slow and never repeats exactly, so there it only removes faults and shortens the run.
+For a simulated run, the shrinker first turns the client operations into a script with fixed times, so that it can
+drop any operation without moving the others. It simulates each smaller scenario, and keeps it if the violation
+recurs with the same root cause. Runs on real machines are slow and never repeat exactly, so for those runs the
+shrinker only removes faults and lowers the time limit.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -25,7 +26,7 @@ TAIL_S = 0.2
 """The smallest number of seconds by which the shrinker attempts to shorten a simulated run."""
 
 REAL_TAILS_S = (1, 4, 16, 64)
-"""Candidates for the number of seconds that a shrunk real run continues after its last fault begins."""
+"""To shorten a run on real machines, the shrinker tries ending it this many seconds after its last injection."""
 
 SCRIPT = "script"
 
@@ -58,7 +59,7 @@ async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
 async def minimize(
     items: Sequence[T], fails: Callable[[tuple[T, ...]], Awaitable[bool]], spend: Callable[[], bool]
 ) -> tuple[T, ...]:
-    """Return a subsequence of the failing `items` that still fails, but would not fail without any one item.
+    """Return a minimal subsequence of `items` for which `fails` is true. It must be true for `items` itself.
 
     This is Zeller and Hildebrandt's delta debugging. It calls `spend` before each attempt, and stops early if
     `spend` returns False.
@@ -103,7 +104,7 @@ class _Shrinker:
             await self._simplify()
 
     async def shrink_real(self) -> None:
-        await self._cut_tail()  # first, because it makes every later run cheaper
+        await self._cut_tail()  # Shorten the run first, because that makes all later runs faster.
         faults = self.best.faults
         await self._drop_faults()
         if self.best.faults != faults:
@@ -155,11 +156,11 @@ class _Shrinker:
 
 
 def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
-    """Return two scenarios that list the recorded operations as a script, or none if no client started.
+    """Return two variants of a scenario that replay the recorded client operations, or () if no client started.
 
-    In the first scenario, each fault targets the nodes on which it was actually injected, which makes the faults
-    independent. That scenario omits the queries for the nodes' roles, and so may behave differently from the
-    original. The second scenario is a fallback that leaves the faults unchanged.
+    In the first variant, each fault names the nodes that it hit in the recording, so that removing one fault does
+    not change the targets of the others. Acked then no longer asks the nodes for their roles, which can change the
+    course of the run. The second variant is a fallback for that case, and leaves the faults unchanged.
     """
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:
@@ -185,7 +186,7 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
 
 
 def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
-    """Return the step with the nodes and the start time of its injection, or unchanged if it had no target."""
+    """Pin a fault step to the nodes and the start time that were recorded for it, if any."""
     if injection is None or not injection.intended_targets:
         return step
     at_s = round((injection.from_ns - started_ns) / 1e9, 6)
@@ -195,7 +196,7 @@ def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> Fau
 def _without_waits(
     scenario: Scenario, injections: Mapping[int, Injection], started_ns: int
 ) -> tuple[FaultStep, ...]:
-    """Return the steps that were injected, with their actual nodes and times in place of their conditions."""
+    """Return the fault steps that were injected, with the recorded nodes and times instead of wait conditions."""
     return tuple(
         replace(
             scenario.faults[id_],
@@ -217,7 +218,6 @@ def _without_waits(
 
 
 def _read_calls(path: Path, started_ns: int, clients: int) -> Iterator[dict[str, Any]]:
-    """Yield a script entry for each client call in a recorded history."""
     decode = msgspec.json.Decoder(Line).decode
     with path.open("rb") as file:
         for call in (decode(line) for line in file if b'"call":' in line):

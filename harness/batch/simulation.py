@@ -30,7 +30,7 @@ from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
 LENGTH_BYTES = 8
-"""Each message to or from a worker is JSON, preceded by its length in this many bytes."""
+"""The size of the length prefix that precedes each JSON message to or from a worker."""
 
 
 class SimulationRequest(Struct, frozen=True, kw_only=True):
@@ -69,7 +69,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run, and exit the process if it hangs. This is for remote workers, which Acked cannot kill."""
+    """Simulate a run on a remote worker. The worker exits if the run hangs, because Acked cannot kill it."""
     faulthandler.dump_traceback_later(request.limit_s, exit=True)
     try:
         return simulate(request)
@@ -80,7 +80,7 @@ def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
 def unchecked_result(
     scenario: Scenario, *, skipped: str | None = None, error: str | None = None, interrupted: bool = False
 ) -> RunResult:
-    """Return a result for a run that recorded none, because it was skipped, was interrupted or had an error."""
+    """Build a substitute result for a run that was skipped, was interrupted or ended with an error."""
     mask = Mask(scenario)
     return RunResult(
         name=scenario.name,
@@ -100,7 +100,7 @@ def features_of(recording: Recording) -> tuple[str, ...]:
 
 
 def digest(directory: Path) -> str:
-    """Return a hash of the names and contents of a simulated run's deterministic files."""
+    """Hash the files of a simulated run that must be identical whenever the same seed is run again."""
     names = (run_directory.HISTORY_FILE, run_directory.INJECTIONS_FILE, run_directory.RESULTS_FILE)
     paths = [directory / name for name in names]
     for name in (node_events.DIRECTORY, run_directory.LOGS):
@@ -137,7 +137,7 @@ def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
 
 @contextlib.contextmanager
 def _deferred_gc() -> Iterator[None]:
-    """Save time by collecting garbage only once, after the block, and only among the new objects."""
+    """Save time by postponing garbage collection until the block ends, and then collecting only new objects."""
     usual = gc.get_threshold()
     gc.set_threshold(500_000, *usual[1:])
     try:

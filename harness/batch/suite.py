@@ -1,6 +1,8 @@
 """Defines `Suite`, which supplies the runs of a batch, and `Budget`, which divides the batch's time.
 
-A *finding* is a violation with a distinct root cause. *Shrinking* minimizes the scenario that produced a finding.
+A *batch* is a set of runs with one combined verdict. Its *journal* records each finished run, so that the batch
+can be resumed. A *finding* is a violation with a distinct root cause. *Shrinking* minimizes the scenario that
+produced a finding.
 """
 
 import contextlib
@@ -30,7 +32,7 @@ class Purpose(Enum):
     TEST = auto()
     """The result counts toward the verdict of the test case."""
     FUZZING = auto()
-    """The run is one of many generated ones. It reports coverage, and is retried only after CPU starvation."""
+    """The fuzzer generated the run. It reports coverage, and is retried only if the host was starved of CPU."""
     AUXILIARY = auto()
     """Only the code that planned the run gets the result. It is not written to the journal."""
 
@@ -41,7 +43,7 @@ class RecordingPolicy(Enum):
     KEEP = auto()
     """The run's directory is kept."""
     DISCARD = auto()
-    """The directory is kept only if it shows a problem that running the scenario again may not reproduce."""
+    """The directory is deleted, unless the run had a problem that a rerun might not reproduce."""
     COMPARE = auto()
     """Like `DISCARD`, but a simulation runs twice, and it is an error if the two recordings differ."""
 
@@ -52,15 +54,12 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     name: str
     """The name of the run and of its directory. After a resume, the same name must denote the same scenario."""
     test_case: str
-    """The name of the test case that the run belongs to."""
     scenario: Scenario
-    """The scenario to run, including its seed and backend."""
     purpose: Purpose = Purpose.TEST
-    """How the batch uses the result."""
     recording: RecordingPolicy = RecordingPolicy.KEEP
-    """What happens to the recorded files."""
     subject: str | None = ""
-    """The system name for grouping findings. "" means the scenario's system, and None disables shrinking."""
+    """The name of the system to which the run's findings are attributed. An empty string selects the scenario's
+    system. None means that the findings are not shrunk."""
     due: bool = True
     """If true, the run takes priority over shrinking when time is short."""
     limit_s: float | None = None
@@ -85,7 +84,10 @@ class Suite(Protocol):
 
     @property
     def scenarios(self) -> Sequence[Scenario]:
-        """Sample scenarios that cover all of the suite's systems and backends. They must not change on resume."""
+        """Sample scenarios that together use all of the suite's systems and backends.
+
+        A resumed batch must return the same scenarios.
+        """
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
         """Return a run that needs none of the `busy` backends, or None if there is none for now.
@@ -110,7 +112,7 @@ class ListedRuns(Generic[RunT]):
         self.runs = tuple(runs)
         directories = Counter(each.name + suffix for each in self.runs for suffix in ("", AGAIN))
         if clash := next((name for name, count in directories.items() if count > 1), None):
-            raise UsageError(f"two runs would be called {clash}: rename one of the scenarios")
+            raise UsageError(f"two runs would be named {clash}: rename one of the scenarios")
         self.scenarios = [each.scenario for each in self.runs]
         self._waiting = list(self.runs)
         self._until_failed = until_failed
@@ -154,7 +156,7 @@ def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
 
 
 class Budget:
-    """The time budget of a batch, including time used before a resume. Shrinking may use the fraction `shrink`."""
+    """The time budget of a batch. Shrinking may use the fraction `shrink` of it. Resuming does not reset it."""
 
     def __init__(
         self, record: BatchRecord, shrink: float, clock: Callable[[], float] = time.monotonic
@@ -175,10 +177,11 @@ class Budget:
         return self._total_s - self.spent_s
 
     def slice_s(self, findings: int, *, jobs: int, run_is_due: bool, more_runs: bool) -> float:
-        """Return the time allowed for shrinking the first of the waiting findings, or 0 if it must wait.
+        """Return the time allowed for shrinking the next of `findings` queued findings, or 0 if it must wait.
 
-        If `run_is_due`, shrinking waits until the batch has no more time left than shrinking may still use. If
-        there are `more_runs`, some time is reserved for one further finding.
+        `run_is_due` means that a run with priority is waiting. Shrinking is then postponed until only its share
+        of the budget remains. `more_runs` means that some runs have not finished, so time is reserved in case they
+        produce another finding.
         """
         left_s = self.left_s
         allowed_s = min(left_s, self._share_s - self.shrinking_s)

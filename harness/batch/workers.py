@@ -38,14 +38,14 @@ class Workers(Protocol):
     """Simulates runs in other processes, in parallel."""
 
     async def simulate(self, request: SimulationRequest) -> SimulationReply:
-        """Simulate a run. Raises HarnessError if the workers keep crashing. Canceling abandons the run."""
+        """Simulate a run. Raises HarnessError if the workers keep crashing. The call can be canceled."""
 
     async def close(self) -> None:
         """Release the workers."""
 
 
 class LocalWorkers:
-    """Worker processes on this host. A request that finds no idle worker starts one."""
+    """Worker processes on this host. A new worker is started whenever a request arrives and none is idle."""
 
     def __init__(self) -> None:
         self._idle: list[asyncio.subprocess.Process] = []
@@ -116,7 +116,9 @@ class DaskWorkers:
             raise UsageError(f"--scheduler {scheduler}: no Dask scheduler answers there: {error}") from error
         if any(threads > 1 for threads in client.nthreads().values()):
             client.close()
-            raise UsageError("--scheduler: simulations need processes: start the workers with --nthreads 1")
+            raise UsageError(
+                "--scheduler: each simulation needs its own process; start the Dask workers with --nthreads 1"
+            )
         return cls(client)
 
     @property
@@ -157,7 +159,7 @@ class JobResult(Struct, frozen=True, kw_only=True):
 
 
 async def run(job: Job, interrupts: Interrupts) -> JobResult:
-    """Run a job. The first interrupt asks it to stop, and the second kills it. Raises AckedError or OSError."""
+    """Run a job. The first Ctrl-C asks it to stop, and the second kills it. Raises AckedError or OSError."""
     end_s = time.monotonic() + job.limit_s
     with contextlib.ExitStack() as stack, files.explain_write_errors(job.stdout):
         out, err = (stack.enter_context(files.claim(path).open("wb")) for path in (job.stdout, job.stderr))
@@ -168,7 +170,8 @@ async def run(job: Job, interrupts: Interrupts) -> JobResult:
         timed_out = stopped and not interrupts.stop.is_set()
         if stopped:
             with contextlib.suppress(ProcessLookupError):
-                process.terminate()  # SIGINT is ignored if a shell started Acked in the background
+                # Use SIGTERM, because SIGINT is ignored if a shell started Acked in the background.
+                process.terminate()
             await _wait(process, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
             _kill_group(process)  # the job may have left child processes behind
     finally:

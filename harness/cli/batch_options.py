@@ -101,7 +101,7 @@ class BatchOptions(NamedTuple):
 
     @property
     def configured(self) -> bool:
-        """Whether the user supplied a server configuration, as with `--config`."""
+        """Whether the user supplied a server configuration, with `--config` or `--set`."""
         return any(each.path[0] == "config" for each in self.changes)
 
 
@@ -129,20 +129,36 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @with_host_options
         @options.jobs
         @click.option(
-            "--scheduler", metavar="ADDRESS", help="Simulate on the Dask cluster of this scheduler."
+            "--scheduler", metavar="ADDRESS", help="Run simulations on the Dask cluster at this address."
         )
         @click.option(
-            "--budget", "budget_s", type=_budget, metavar="TIME", help="Stop after this time: 10m, 6h."
+            "--budget",
+            "budget_s",
+            type=_budget,
+            metavar="TIME",
+            help="Stop after this long, such as 10m or 6h.",
         )
-        @click.option("--shrink/--no-shrink", default=None, help="Whether to shrink each finding.")
         @click.option(
-            "--resume", type=options.DIRECTORY, help="Save the batch here, or resume the batch that is here."
+            "--shrink/--no-shrink", default=None, help="Whether to minimize the scenario of each violation."
         )
-        @click.option("--max-size", type=size_bytes, metavar="SIZE", help="Prune the runs to this size: 2G.")
+        @click.option(
+            "--resume",
+            type=options.DIRECTORY,
+            help="Save runs in this directory, resuming any earlier batch.",
+        )
+        @click.option(
+            "--max-size",
+            type=size_bytes,
+            metavar="SIZE",
+            help="Delete old runs to keep the total below SIZE, such as 2G.",
+        )
         @click.option("--allow-skipped", is_flag=True, help="Leave skipped test cases out of the verdict.")
         @options.fail_on
         @click.option(
-            "--results", type=options.DIRECTORY, default=Path(results), help="The directory of all results."
+            "--results",
+            type=options.DIRECTORY,
+            default=Path(results),
+            help="The directory in which results are saved.",
         )
         @options.as_json
         @functools.wraps(command)

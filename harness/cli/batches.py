@@ -48,7 +48,7 @@ _OPTIONAL_COLUMNS = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
 
 
 class SuiteDefaults(NamedTuple):
-    """The name, seed and size of a suite, and the defaults of the command that runs it."""
+    """Describes a suite, and supplies defaults for the options that the user did not give."""
 
     name: str
     seed: int
@@ -99,7 +99,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
 
 
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
-    """Raise an AckedError unless the scenarios can run here. Return the workers of `--scheduler`, if any."""
+    """Raise an AckedError unless the scenarios can run here. With `--scheduler`, return the Dask workers."""
     backends = dict.fromkeys(each.backend for each in scenarios)
     if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
         raise UsageError("none of these backends runs on hosts; leave out --nodes-file and --node")
@@ -132,7 +132,7 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
     """Read the effective settings of a server that is started with the `--config` files.
 
-    Returns the options and a scenario, both with those settings added. Without `--config`, returns (chosen, None).
+    Returns `chosen` and a scenario, both updated with those settings. Without `--config`, the scenario is None.
     """
     if not chosen.configured:
         return chosen, None
@@ -196,7 +196,7 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
 
 
 def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
-    """Print the result. If the output is not a terminal, shorten it, because every run was already logged."""
+    """Print the result. If the output is not a terminal, print less, because each run was already logged."""
     directory = Path(result.directory)
     sections = list(batch_text.sections(result, directory))
     if display.is_terminal:
@@ -227,7 +227,7 @@ def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
 
 
 def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
-    """Return the exit code. `--fail-on` is ignored for damaged results, because they may omit a violation."""
+    """Return the exit code. Ignore `--fail-on` if the results are damaged, since a violation may be missing."""
     if result.damaged:
         return exit_code(result.verdict, interrupted=result.interrupted)
     return chosen.fail_on.exit_code(
@@ -239,7 +239,6 @@ def exit_code_of(result: BatchResult, chosen: BatchOptions) -> int:
 
 
 def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
-    """Reopen the batch in the `--resume` directory, or return None if there is none. Raises UsageError."""
     run_directory.refuse_old_format(path)
     if not (path / run_directory.PROGRESS_FILE).exists():
         return None
@@ -251,7 +250,7 @@ def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another directory"
     record = batch_directory.resume_record(directory, batch_directory.read(directory).record, record, advice)
     files.resume(directory)
-    # Delete the old reports. If this process were killed, they would remain and would omit the new runs.
+    # Delete the old reports now, so that they cannot be mistaken for current ones if this process is killed.
     with files.explain_write_errors(directory):
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (directory / name).unlink(missing_ok=True)

@@ -41,7 +41,7 @@ COMMON_STEP_FIELDS = (
     OptionField(
         "at_s", required=True, meaning="when to inject the fault, in seconds after the clients start"
     ),
-    OptionField("for_s", meaning="how long the fault lasts; without it, until the clients stop"),
+    OptionField("for_s", meaning="how long the fault lasts; by default, it lasts until the clients stop"),
     OptionField(
         "when", meaning="a condition to wait for after at_s, before injecting", allowed=tuple(Condition)
     ),
@@ -56,15 +56,17 @@ COMMON_STEP_FIELDS = (
         "optional", False, meaning="skip the step if its wait times out, or if it has nothing to act on"
     ),
     OptionField(
-        "quiet", False, meaning="the clients finish their calls, and pause until the fault is injected"
+        "quiet",
+        False,
+        meaning="let the clients finish their operations, and pause them until the fault is injected",
     ),
     OptionField("every_s", meaning="repeat the fault with this period"),
-    OptionField("as", meaning="a name that later steps can use to target the same nodes: $name"),
+    OptionField("as", meaning="a name for this step's nodes, which later steps can target as $name"),
     OptionField(
         "or", meaning="another fault, or `nothing`, to use if the backend does not support this fault"
     ),
 )
-"""The fields that every step of a fault plan accepts, apart from the fault and its target."""
+"""The fields that every step in a scenario's `faults` list accepts, apart from the fault and its target."""
 
 
 class CatalogEntry(Struct, frozen=True, kw_only=True):
@@ -78,7 +80,7 @@ class CatalogEntry(Struct, frozen=True, kw_only=True):
 
 
 _Draft = tuple[CatalogEntry, Subject | None]
-"""An entry whose `backends` are not filled in yet, and its backend requirements, if it has any."""
+"""A pair of an entry whose `backends` field is still empty, and what the entry requires of a backend (or None)."""
 
 
 def _complete(drafts: Sequence[_Draft]) -> list[CatalogEntry]:
@@ -126,7 +128,7 @@ def _describe_plugin(group: str, name: str) -> _Draft:
 
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
-    """Build a plugin with its defaults. Return the plugin (None if an option is required) and its options."""
+    """Build a plugin with default options. Return it and its options. It is None if an option has no default."""
     survey, made = OptionSurvey(), None
     try:
         made = make(survey)
@@ -148,7 +150,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
         "effects": ", ".join(source.effects or ()),
         "example": f"faults: [{{{name}: {{{given}}}, at_s: 1, for_s: 2}}]",
     }
-    meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; + joins several"
+    meaning = f"a node such as n2, $name, or one of {', '.join(ROLES)}; join several targets with +"
     target = OptionField("target", fault.target() if fault else "(the fault chooses)", meaning=meaning)
     own = (replace(field, name=f"{name}.{field.name}") for field in fields)
     return replace(entry, facts=facts, fields=[*own, target, *COMMON_STEP_FIELDS]), of_backend
@@ -156,7 +158,7 @@ def _describe_fault(group: str, name: str) -> _Draft:
 
 def _describe_checker(group: str, name: str) -> _Draft:
     if name in HARNESS_CHECK_DESCRIPTIONS:
-        description = f"{HARNESS_CHECK_DESCRIPTIONS[name]} Acked adds this check by itself."
+        description = f"{HARNESS_CHECK_DESCRIPTIONS[name]} Acked adds this check automatically."
         return CatalogEntry(name=name, description=[description]), None
     entry, _ = _describe_plugin(group, name)
     _, fields = _survey(lambda survey: assembly.checker(CheckerSpec(name=name, options=survey)))
@@ -243,7 +245,6 @@ def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
 
 
 def _list_fields(scenario: Scenario) -> Iterator[OptionField]:
-    """Yield the fields of a scenario, named as in `--set`."""
     for key, value in scenario_file.plain(scenario).items():
         if isinstance(value, dict | list):
             parts = value.items() if isinstance(value, dict) else enumerate(value)

@@ -28,10 +28,10 @@ _GROUPS = {
 """The commands, as `acked --help` shows them. Each is a module of `harness.cli.commands`."""
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
-"""Errors that indicate an unusable path. They are handled here, because even `Path.exists` can raise them."""
+"""Errors that indicate an unusable path. They are handled centrally, because even `Path.exists` can raise them."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
-"""Exit codes for `git bisect run`: 125 skips a commit, and 128 or more (including an interrupt) aborts."""
+"""Exit codes for `git bisect run`, which skips the commit on 125, and aborts on 128 or more."""
 
 
 class _LazyGroup(click.Group):
@@ -60,7 +60,8 @@ def _read_summary(command: str) -> str:
 @click.group(
     "acked",
     cls=_LazyGroup,
-    commands=[click.Command(name) for names in _GROUPS.values() for name in names],  # used to suggest names
+    # click needs these placeholders to suggest a name when the user mistypes a command.
+    commands=[click.Command(name) for names in _GROUPS.values() for name in names],
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100, "show_default": True},
 )
 @click.version_option(package_name="acked", message="%(prog)s %(version)s")
@@ -73,7 +74,7 @@ def cli() -> None:
 
 def main(args: Sequence[str], command: click.Command = cli) -> int:
     """Run a command with these arguments and return the exit code."""
-    # By default, numpy starts a thread per core. A process with threads cannot safely call unshare(2) or fork(2).
+    # Stop numpy from starting threads, because a multithreaded process cannot safely call unshare(2) or fork(2).
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     host.adapt()
     try:
@@ -124,7 +125,6 @@ def interrupted(args: Sequence[str]) -> int:
 
 
 def _name_replacement(error: click.ClickException) -> str | None:
-    """If the user typed an option or a value that has been renamed, return a message that gives the new name."""
     if isinstance(error, click.NoSuchOption) and error.ctx:
         new = renamed.OPTIONS.get(error.option_name)
         if any(new in each.opts for each in error.ctx.command.params):
@@ -144,7 +144,6 @@ def _masked(args: Sequence[str], message: str) -> str:
 
 
 def _fail(args: Sequence[str], code: ExitCode, error: str) -> int:
-    """Print the error as a JSON object if the caller asked for JSON, and return the exit code."""
     if "--json" in args and list(args[:2]) != ["system", "client"]:
         verdict = Verdict.INCONCLUSIVE if code is ExitCode.INTERRUPTED else Verdict.ERROR
         click.echo(json.dumps({"verdict": verdict, "error": error, "exit_code": int(code)}))

@@ -33,7 +33,7 @@ _STYLES = {
 }
 
 _OUTCOME = re.compile(rf"(?:  \S+  +|  )?({'|'.join(_STYLES)})(?=:|  )", re.IGNORECASE)
-"""Matches the outcome at the start of a headline, or in the line that reports a check."""
+"""Matches the word to color, such as "passed", at the start of a line or after the name of a check."""
 
 LOG_EVERY_S = 5.0
 _POLL_EVERY_S = 0.5
@@ -57,7 +57,7 @@ class LiveView(NamedTuple):
     log: Sequence[str] = ()
     """The lines to print when the output is not a terminal."""
     state: object = None
-    """When this value changes, `log` is printed without waiting for the next interval."""
+    """`log` is printed every `LOG_EVERY_S` seconds, and also whenever this value changes."""
 
 
 def say(line: str, *, err: bool = False) -> None:
@@ -111,7 +111,8 @@ class Display:
                 redirect_stderr=False,
             )
             self._exit.enter_context(live)
-            self._console.show_cursor()  # rich hides the cursor, and it would stay hidden after a SIGKILL.
+            # rich hides the cursor, which would stay hidden if this process were killed.
+            self._console.show_cursor()
             for stream in (sys.stdout, sys.stderr):  # Other output must appear above the progress.
                 if isinstance(stream, EscapingTextStream) and stream.isatty():
                     self._exit.callback(setattr, stream, "inner", stream.inner)
@@ -127,7 +128,7 @@ class Display:
         return self._console.width if self.is_terminal else _WIDTH
 
     def follow(self, view: Callable[[], LiveView]) -> None:
-        """Poll `view` and show it until the `with` block ends. Without a terminal, log it to standard error."""
+        """Show the progress that `view` returns until the `with` block ends. Without a terminal, use stderr."""
         if self._animated:
             self._screen = lambda: view().screen
         elif not self._quiet:

@@ -33,10 +33,16 @@ results = click.option(
     "--results", type=DIRECTORY, default=Path("runs"), help="The directory in which runs are saved."
 )
 jobs = click.option("--jobs", type=COUNT, help="Number of parallel processes. [default: number of CPUs]")
-trust = click.option("--trust", is_flag=True, help="Allow the run's scenario to run code and commands.")
-modes = click.option("--mode", "modes", multiple=True, metavar="MODE", help="Only this mode (repeatable).")
+trust = click.option("--trust", is_flag=True, help="Allow the scenario of a recorded run to execute code.")
+modes = click.option(
+    "--mode", "modes", multiple=True, metavar="MODE", help="Test only this mode (repeatable)."
+)
 assignments = click.option(
-    "--set", "assignments", multiple=True, metavar="KEY=VALUE", help="Change a field: settings.k=2"
+    "--set",
+    "assignments",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a scenario field, such as settings.k=2.",
 )
 config = click.option(
     "--config",
@@ -57,8 +63,9 @@ exit_codes = click.option(
     "--exit-codes",
     type=click.Choice(("acked", "bisect")),
     default="acked",
-    expose_value=False,  # `command_line.exit_status` reads this option, so it applies even if parsing fails.
-    help="bisect: 0 passed, 1 failed, 125 inconclusive, 128 error, as `git bisect run` expects.",
+    # `command_line.exit_status` reads this option from the raw arguments, so it applies even if parsing fails.
+    expose_value=False,
+    help="Choose bisect for `git bisect run`: 0 passed, 1 failed, 125 inconclusive, 128 error.",
 )
 
 

@@ -1,7 +1,7 @@
 """Shows the progress of a single run or of a batch of runs.
 
-For a batch, one line is printed for each finished run. A terminal also shows the runs that are in progress. They
-execute in other processes, so their state is read from their directories.
+For a batch, one line is printed for each finished run. A terminal also shows the runs that are in progress. Those
+runs execute in other processes, so this module reads their state from the files that they write.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ class BatchProgress:
 
     @contextlib.contextmanager
     def show(self) -> Iterator[None]:
-        """Show the runs in progress during the block, if there is a terminal."""
+        """If the output is a terminal, show the runs in progress until the `with` block ends."""
         with self._display:
             if self._display.is_terminal:
                 self._display.follow(self._view)
@@ -84,7 +84,6 @@ class BatchProgress:
         return self.record.runs + self._verdicts.total()
 
     def _details(self, entry: JournalEntry, place: str) -> str:
-        """Return a run's statistics, error or skip reason. A repeated reason is shortened to "see [3/10]"."""
         run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)

@@ -43,7 +43,7 @@ _READ_ONLY = "the reports were not rewritten, because the directory is read-only
     "memory_limit_mb",
     type=options.COUNT,
     metavar="MB",
-    help="Abandon a search above MB megabytes.",
+    help="Abandon a checker's search if it exceeds MB megabytes.",
 )
 @click.option(
     "--log-pattern", multiple=True, metavar="REGEX", help="Fail if a log line matches (repeatable)."
@@ -72,7 +72,7 @@ def command(
     if (run.directory / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
-            f"unless that is `acked nightly`, add --resume {run.directory}"
+            f"for any command except `acked nightly`, add --resume {run.directory}"
         )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
     result = run_analysis.analyze(run, limits=limits)
@@ -81,7 +81,7 @@ def command(
         result = run_analysis.with_checks(result, [check])
     difference = _compare_with_recorded(result, run.directory)
     result = _with_warning(result, difference)
-    if difference and not run.has_history:  # Keep the old reports, which could not be recreated.
+    if difference and not run.has_history:  # The old reports cannot be recreated, so keep them.
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
     elif any(check.checker == run_analysis.READING for check in result.checks):
         result = _with_warning(
@@ -122,7 +122,6 @@ def _with_warning(result: RunResult, warning: str | None) -> RunResult:
 
 
 def _compare_with_recorded(result: RunResult, directory: Path) -> str | None:
-    """Return a warning if the recorded result is missing, unreadable or different from `result`."""
     start = "this result comes from `acked check`"
     if not (directory / RESULTS_FILE).exists():
         return f"{start}; the run itself recorded no result"

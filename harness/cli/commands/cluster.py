@@ -26,7 +26,7 @@ command = click.Group(help=__doc__, commands=plugins.import_builtin("cluster-com
 @batch_options.with_host_options
 @options.as_json
 def clean(*, name: str, hosts: batch_options.HostOptions | None, as_json: bool) -> int:
-    """Heal the hosts, and remove Acked's processes and files."""
+    """Undo all faults on the hosts, and remove Acked's processes and files."""
     if hosts is None:
         raise UsageError(batch_options.NO_HOSTS)
     backend = plugins.make(Backend, name)

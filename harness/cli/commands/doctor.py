@@ -64,17 +64,17 @@ def examine(results: Path) -> Iterator[Check]:
     yield Check("Python", True, platform.python_version(), needed=True)
     setpriv, advice = (
         shutil.which("setpriv"),
-        "stops test cases if `acked verify` is killed: apt-get install util-linux",
+        "needed to stop the runs if Acked is killed: apt-get install util-linux",
     )
     yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
         yield from _trial(results)
     except (AckedError, OSError) as error:
         yield Check("machines", False, f"the trial failed: {error}", needed=True)
-    advice = "load the module fuse, and allow /dev/fuse"
+    advice = "load the fuse kernel module, and allow access to /dev/fuse"
     yield _check("FUSE", os.access("/dev/fuse", os.R_OK | os.W_OK), "/dev/fuse", advice)
     fast = importlib.util.find_spec("uvloop") is not None
-    advice = f"can save the clients a little CPU: run `{pip_command('uvloop')}`"
+    advice = f"optional; to reduce the clients' CPU use, run `{pip_command('uvloop')}`"
     yield Check("uvloop", fast, "installed" if fast else advice)
 
 
@@ -91,7 +91,6 @@ def _systems() -> Iterator[Check]:
 
 
 def _trial(results: Path) -> Iterator[Check]:
-    """Test whether the local backend works on this host, and measure the disk's flush rate and free space."""
     local = plugins.make(Backend, scenario.DEFAULT_BACKEND)
     try:
         local.refuse_directory(results)
@@ -102,7 +101,9 @@ def _trial(results: Path) -> Iterator[Check]:
     with scratch as directory:
         yield from local.probe_host(directory)
         rate, free = _flushes_per_second(directory), shutil.disk_usage(directory).free
-    advice = "verdicts stay correct, but latencies mean little; use a faster disk or fewer --jobs"
+    advice = (
+        "verdicts stay correct, but latency measurements are unreliable; use a faster disk or fewer --jobs"
+    )
     yield _check("disk flushes", rate >= ENOUGH_FLUSHES_PER_SECOND, f"{rate:.0f} a second", advice)
     advice = "free some space, or choose another directory with --results"
     yield _check(

@@ -1,6 +1,6 @@
 """Look for violations in many runs with random faults.
 
-Each seed generates one scenario. Systems that support simulation are simulated, and real servers run on the local
+Each seed generates one scenario. A system runs in simulation if it supports that, and otherwise on the local
 backend. Acked shrinks the first violation of each type to a short counterexample.
 """
 
@@ -24,12 +24,14 @@ REAL_SEEDS = 20
 
 @click.command(help=__doc__)
 @options.modes
-@click.option("--fault", "faults", multiple=True, metavar="FAULT", help="Only this fault (repeatable).")
-@click.option("--bug", metavar="NAME", help="Plant this bug in the system.")
+@click.option(
+    "--fault", "faults", multiple=True, metavar="FAULT", help="Inject only this fault (repeatable)."
+)
+@click.option("--bug", metavar="NAME", help="Enable this deliberate bug (see `acked list bugs`).")
 @click.option(
     "--no-hints",
     is_flag=True,
-    help="Do not use the modes, settings and faults that are known to expose --bug.",
+    help="With --bug, do not favor the modes, settings and faults that are known to expose the bug.",
 )
 @click.option(
     "--seeds",

@@ -72,10 +72,11 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
         run_directory.refuse_old_format(batch.resume)
         if batch.resume.resolve() not in directories.nightly_runs_in(batch.resume.resolve().parent):
             raise UsageError(
-                f"--resume {batch.resume}: not a nightly run; to begin one there, use --results and --name"
+                f"--resume {batch.resume}: not a nightly run; to start one there, use --results and --name"
             )
         root, name = batch.resume.resolve().parent, batch.resume.resolve().name
-    for each in sorted(root.glob("*")):  # Ignoring results in an old format would hide their failures.
+    # Reject results in an old format. Silently skipping them would hide the failures that they record.
+    for each in sorted(root.glob("*")):
         run_directory.refuse_old_format(each)
     with batch_directory.lock(root) as mine:
         if not mine:
@@ -139,13 +140,12 @@ def _run(
     remote: DaskWorkers | None,
     display: Display,
 ) -> BatchResult:
-    """Run the plan, unless this nightly run has already finished. Then write its reports."""
     hold(directory)
     earlier, pruner = _recall(directory, plan, display)
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
-        # Write the history page now, in case this process is killed. Omit links, because runs may get pruned.
+        # Write index.html now, in case this process is killed. It must not link to runs that may soon be pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
@@ -189,4 +189,4 @@ def _provision(suite: NightlySuite) -> None:
     try:
         steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:
-        say(f"acked: {error}; each run will try to make its own machines", err=True)
+        say(f"acked: {error}; each run will try to create its own machines", err=True)

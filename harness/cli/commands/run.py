@@ -40,7 +40,7 @@ from harness.verdict import FailOn, Verdict, merge
 
 
 class _Source(NamedTuple):
-    """A scenario and its path. A scenario from a `recorded` run is untrusted, because anyone may have sent it."""
+    """A scenario and its path. A scenario from a `recorded` run is untrusted, because people share runs."""
 
     content: scenario_file.Content
     path: Path
@@ -56,9 +56,9 @@ class _Source(NamedTuple):
 @options.trust
 @options.exit_codes
 @click.option(
-    "--directory", type=options.DIRECTORY, help="Save the run in this empty directory, not below --results."
+    "--directory", type=options.DIRECTORY, help="Save the run in this empty directory instead of --results."
 )
-@click.option("--steered", type=int, hidden=True, help="The descriptor of the pytest plugin's socket.")
+@click.option("--steered", type=int, hidden=True, help="The file descriptor of the pytest plugin's socket.")
 @batch_options.add()
 def command(
     *,
@@ -113,7 +113,7 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
-    # Even on the simulator backend, a system that has no simulated program would run its `setup` on this host.
+    # A system that cannot be simulated runs its setup commands on this host, even with the simulator backend.
     real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
         raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")

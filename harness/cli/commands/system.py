@@ -27,7 +27,7 @@ from harness.verify import conformance
 _VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
 _MODES = ("quorum", "semi_sync", "semi_sync_memory", "sync", "hybrid", "async")
-"""The modes to try, in order. Modes in which writes wait for replicas come first, because more can be tested."""
+"""The replication modes to try, in order. Those that wait for replicas come first, as they allow more checks."""
 
 command = click.Group(help=__doc__)
 
@@ -42,7 +42,7 @@ def new(*, name: str) -> None:
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_-]{0,39}", name):
         raise UsageError(
             f"{name!r}: a name starts with a letter, and has up to 40 letters, digits, - and _. "
-            "Acked makes its directory in the current one"
+            "It is a name, not a path: the adapter is created in the current directory"
         )
     directory, title = Path(name), "".join(map(str.capitalize, re.split("[_-]", name)))
     with files.explain_write_errors(directory):
@@ -59,9 +59,7 @@ def new(*, name: str) -> None:
 @command.command()
 @click.argument("system")
 @click.argument("version")
-@click.option(
-    "--third-party", is_flag=True, help="Accept third parties' wheels for releases that conda-forge lacks."
-)
+@click.option("--third-party", is_flag=True, help="Use a third-party wheel if conda-forge lacks the release.")
 @click.option("--sha256", metavar="HASH", help="Use the third-party wheel that has this hash.")
 def install(*, system: str, version: str, third_party: bool, sha256: str | None) -> None:
     """Fetch an exact release of a server, from conda-forge.
@@ -80,7 +78,7 @@ def client(*, args: tuple[str, ...]) -> int:
 
 @command.command()
 @click.argument("name", metavar="SYSTEM")
-@click.option("--mode", help="The mode to run the system in. [default: one in which writes wait]")
+@click.option("--mode", help="The replication mode. [default: a synchronous mode, if there is one]")
 @options.assignments
 @batch_options.with_host_options
 @options.results

@@ -1,4 +1,4 @@
-"""Run every mode of a system in every fault scenario, and report which lose acknowledged writes.
+"""Run every mode of a system in every fault scenario, and report any lost acknowledged writes.
 
 Each run is one test case in the report. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
 compare several backends side by side. The default backend is local, or ssh if you specify hosts.
@@ -29,21 +29,23 @@ _DURATION = options.Finite(min=1)
 @click.argument("scenarios", nargs=-1, metavar="[SCENARIO]...", type=options.FILE)
 @options.modes
 @click.option(
-    "--probe", is_flag=True, help="Only measure what an acknowledgement waits for. No node crashes."
+    "--probe",
+    is_flag=True,
+    help="Only measure what writes wait for, without crashing nodes.",
 )
 @click.option(
     "--scenario",
     "names",
     multiple=True,
     metavar="NAME",
-    help="Only this fault scenario or example scenario (repeatable).",
+    help="Run only this fault scenario or example scenario (repeatable).",
 )
 @click.option(
     "--fault",
     "faults",
     multiple=True,
     metavar="FAULT",
-    help="Only this single fault, with every target (repeatable).",
+    help="Inject only this fault, in one run for each possible target (repeatable).",
 )
 @click.option("--nodes", type=click.IntRange(1, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
@@ -51,11 +53,18 @@ _DURATION = options.Finite(min=1)
     "time_limit_s",
     type=_DURATION,
     metavar="S",
-    help="Seconds per single-fault run. Fault scenarios begin after S/4. [default: 4; VMs: 12 to 20]",
+    help="The length in seconds of a run with a single fault. In a fault scenario, the first fault starts "
+    "after S/4 seconds. [default: 4, or 12 to 20 on virtual machines]",
 )
-@click.option("--seed", type=options.SEED, default=1, help="Each test case's seed derives from this one.")
-@click.option("--expect-no-loss", is_flag=True, help="Treat a permitted loss as a violation, too.")
-@click.option("--full", is_flag=True, help="Add the usual single faults, and the example scenarios.")
+@click.option(
+    "--seed", type=options.SEED, default=1, help="The seed from which each test case's seed is derived."
+)
+@click.option(
+    "--expect-no-loss", is_flag=True, help="Fail on any lost write, even if the mode permits the loss."
+)
+@click.option(
+    "--full", is_flag=True, help="Also run the example scenarios, and each common fault on its own."
+)
 @options.config
 @batch_options.add()
 def command(

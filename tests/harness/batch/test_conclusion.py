@@ -53,7 +53,7 @@ def test_a_seed_that_gives_two_different_simulations_is_inconclusive(digests: st
 
 
 def test_a_run_name_that_collides_with_a_retry_is_refused() -> None:
-    with pytest.raises(UsageError, match="two runs would be called x-again"):
+    with pytest.raises(UsageError, match="two runs would be named x-again"):
         ListedRuns(map(planned, ("x", "x-again")))
 
 

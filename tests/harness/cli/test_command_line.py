@@ -91,7 +91,7 @@ def acked(capsys: pytest.CaptureFixture[str]) -> Acked:
         (["verify", "--fault", "kill", "--set", "time_limt_s=1"], "did you mean 'time_limit_s'?"),
         (["verify", "--budget", "0s"], "the budget must be more than 0"),
         (["run", "s.yaml", "--times", "2", "--repeat", "2"], "choose one"),
-        (["run", "s.yaml", "s.yaml"], "two runs would be called s"),
+        (["run", "s.yaml", "s.yaml"], "two runs would be named s"),
         (["verify", "--nodes", "0"], "0 is not in the range 1<=x<=99"),
         (["check", "gone"], "acked: gone: there is no such run directory\n"),
     ],

@@ -1,4 +1,4 @@
-"""Ready-made clients that an adapter can use.
+"""Ready-made clients for use by an adapter, the class that connects Acked to one database system.
 
 `ClientProgram` lets you write the client in any language, as a program that reads requests and writes answers
 with one JSON object per line (see `docs/how-to/write-an-adapter.md`). One process serves all clients of a run, so
@@ -24,14 +24,13 @@ from harness.files import Scratch
 from harness.history.history import Reply
 
 HELLO_S = 30.0
-"""How long the program may take to start."""
 
 _LONGEST_LINE_BYTES = 1 << 28
 _MALFORMED = (msgspec.DecodeError, ValueError, RecursionError)
 _WITH_VALUE = ("get", "get_within", "peek", "txn", "cas", "increment")
 
 Server = Callable[[], Mapping[str, Any]]
-"""Returns what the program needs in order to reach a client's current server, such as its address."""
+"""Returns the details, such as the address, that the program needs to connect to a client's current server."""
 
 
 class _Answer(Reply, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -110,7 +109,7 @@ class ClientProgram:
         pipe = asyncio.subprocess.PIPE
         self._home = self._home or Scratch()
         env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": str(self._home.path), "LANG": "C.UTF-8"}
-        try:  # in its own session, the program survives Ctrl-C and can still serve the reads that end the run
+        try:  # a separate session protects the program from Ctrl-C, so it can still serve the run's final reads
             return await asyncio.create_subprocess_exec(
                 *self._argv,
                 stdin=pipe,
@@ -177,10 +176,16 @@ class _Running:
         if self._process.stdin is not None:
             self._process.stdin.close()
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)  # the program may be a wrapper, such as `go run`
+            os.killpg(
+                self._process.pid, signal.SIGKILL
+            )  # also kills the children of a wrapper such as `go run`
 
     def _answers(self, line: bytes) -> list[_Answer]:
-        """Parse a line. If it is malformed, its request ends as `info`. Without an id, all pending requests do."""
+        """Parse a line of output.
+
+        A malformed line gives its request the outcome `info` (unknown). If the line has no readable request id,
+        all pending requests get that outcome.
+        """
         try:
             return [msgspec.json.decode(line, type=_Answer)]
         except _MALFORMED as error:
@@ -213,7 +218,8 @@ class _Running:
 class RoutedClient:
     """A client that forwards each operation to the node that `route` selects (see `System.route`).
 
-    `connect` creates the client for one node. An operation is never retried on another node.
+    `connect` creates the client for one node. `turn` is passed to `route`, and increases after each definite
+    failure. An operation is never retried on another node.
     """
 
     def __init__(

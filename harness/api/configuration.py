@@ -1,12 +1,12 @@
 """Records for testing a user's own server configuration (`--config`) and for explaining its losses.
 
-1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`, without any harmful option.
-2. Acked starts one server with that configuration, and stores the result of `System.settings` in its `answers`.
-3. The adapter derives the contract (the replication mode and its guarantees) and the timeouts from the `answers`.
-4. After the runs, `ConfigurableSystem.risks` explains each loss and proposes changes, which Acked then tests.
+1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`, and omits harmful options.
+2. Acked starts one server with it, and stores the settings that the server reports in `Configuration.answers`.
+3. From those settings, the adapter derives the timeouts and the contract (the replication mode's guarantees).
+4. After the test runs, `ConfigurableSystem.risks` explains each lost write and proposes a fix, which Acked tests.
 
-The probe is a run that stalls flushes to find out which copies of a write the system waits for before it
-acknowledges the write. Its result is a `Measurement`.
+The probe is a run that stalls disk flushes to find out which copies of a write the system waits for before it
+acknowledges the write. The probe's result is a `Measurement`.
 """
 
 import enum
@@ -36,8 +36,8 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
     """The number of such copies that the contract guarantees. `guarantee` states it in words."""
     guarantee: str
     state: Literal["kept", "broken", "missed", "impossible"] = "missed"
-    """Whether the guarantee was `kept` or `broken`. `missed` means that the run failed to measure the copy, and
-    `impossible` that the backend cannot measure it."""
+    """Whether the guarantee was `kept` or `broken`. `missed` means that this run failed to measure the copy.
+    `impossible` means that no run can measure it on this backend."""
     measured: int | None = None
     """The number of such copies that acknowledgements waited for. `behaviour` states it in words."""
     behaviour: str = "not measured"
@@ -50,9 +50,9 @@ class Measurement(Struct, frozen=True, kw_only=True):
 
     copies: tuple[MeasuredCopy, ...]
     behaves_as: Mode | None
-    """The mode that matches the measurement. None if it is incomplete, or weaker than every mode."""
+    """The matching mode. None if the measurement is incomplete, or shows fewer copies than any mode requires."""
     caveats: tuple[str, ...] = ()
-    """Anything other than flushes that the stalls also delayed on this backend."""
+    """Describes what else, besides flushes, the probe's stalls delayed on this backend."""
 
     @property
     def broken(self) -> frozenset[Copy]:
@@ -72,13 +72,13 @@ class Measurement(Struct, frozen=True, kw_only=True):
         if self.behaves_as:
             return f"behaves as {self.behaves_as}" + ", with fewer copies than guaranteed" * bool(self.broken)
         if Copy.PRIMARY_DISK in self.broken:
-            return "waits for less than any mode guarantees"
+            return "waits for fewer copies than any mode guarantees"
         some = any(each.measured is not None for each in self.copies)
         return "was measured only in part" if some else "was not measured"
 
 
 Fix = Mapping[str, str | int | bool]
-"""New values for a scenario's settings, by paths such as `parameters.fsync`."""
+"""New values for a scenario's settings. Each key is the path of a setting, such as `parameters.fsync`."""
 
 
 class ConfigLine(Struct, frozen=True, omit_defaults=True):
@@ -112,15 +112,15 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     taken: tuple[ConfigLine, ...] = ()
     """The harmless options, in their original order."""
     left_out: Mapping[str, str] = {}
-    """The origin of every other option, by name. Their values are not kept."""
+    """The origin of each omitted option, by name. The values of these options are not kept."""
     loose: tuple[str, ...] = ()
     """The options in `left_out` that a server may ignore."""
     from_host: tuple[str, ...] = ()
-    """The locations of include directives that resolved to files of this host, not to files the user supplied."""
+    """The locations of include directives that read a file on this host instead of one that the user supplied."""
     beside: tuple[str, ...] = ()
-    """The files that the user did not name, but that the server reads after all others."""
+    """Files that the server reads automatically after all others, although the user did not name them."""
     watched: tuple[ConfigLine, ...] = ()
-    """The options that match a rule of the adapter. The rule's name is stored in place of the option's value."""
+    """The options that match one of the adapter's rules. Each has the rule's name instead of its own value."""
     answers: tuple[ServerSetting, ...] = ()
     """The settings that a server reported when it ran with this configuration. Empty before it has run."""
 
@@ -144,16 +144,17 @@ class Risk(Struct, frozen=True, kw_only=True):
     fault_scenarios: tuple[str, ...] = ()
     """If one of these scenarios loses writes or has too few copies, Acked reports `setting` as the cause."""
     skips: tuple[Copy, ...] = ()
-    """If the probe finds that one of these copies is guaranteed but missing, `setting` is the cause."""
+    """If the probe finds one of these copies missing despite a guarantee, Acked reports `setting` as the cause."""
     log: str = ""
     """A regular expression for the servers' logs. If a line matches, Acked quotes it and reports `setting` as the
     cause of any violation in that run. A risk without `fault_scenarios` is shown only if a line matches."""
     routine: bool = False
     """The `log` line also appears in normal operation, so the line alone does not identify a cause."""
     fix: Fix = {}
-    """The settings that remove the risk, if any. If they create other risks, Acked adds the fixes of those."""
+    """The settings that remove the risk, if any. If they create new risks, Acked also applies the fixes for those
+    risks."""
     known_issue: str = ""
-    """The `acked run` scenario that demonstrates the risk. Reports suggest it if no run showed the risk."""
+    """A scenario for `acked run` that demonstrates the risk. Reports suggest it if no run has shown the risk."""
     source: str = ""
     """A link to a document that supports `effect`."""
 
@@ -161,14 +162,15 @@ class Risk(Struct, frozen=True, kw_only=True):
 class Procedure(Struct, frozen=True, kw_only=True):
     """The instructions with which an operator applies a fix to running servers that already have data.
 
-    Acked writes `steps` and `afterwards` as `#` comments above `text`. A user may apply the file without reading
-    the comments, so put any command that can erase data or stop a replica in `steps`, never in `text`.
+    Acked generates a file that contains `text`, preceded by `steps` and `afterwards` as `#` comments. A user may
+    apply the file without reading the comments. Any command that can erase data or stop a replica therefore
+    belongs in `steps`, never in `text`.
     """
 
     suffix: str
     """The suffix of the name of the generated file."""
     text: str
     steps: Sequence[tuple[str, ...]]
-    """Each step is a sentence that names the nodes, followed by the lines to type on them."""
+    """Each step is a sentence that says which nodes it applies to, followed by the commands to run on them."""
     afterwards: Sequence[str]
     """What will block or fail once the fix is in place."""

@@ -1,7 +1,7 @@
 """Describes what each replication mode guarantees. Every verdict on durability is based on this data.
 
-A run has one `Contract`, which the system's adapter derives from the replication mode and the settings. A witness
-is a node that votes in elections but stores no data.
+Each test run has one `Contract`, which lists the guarantees. The adapter of the system under test derives it from
+the replication mode and the settings. A witness is a node that votes in elections but stores no data.
 """
 
 import enum
@@ -55,19 +55,21 @@ class Reads(enum.StrEnum):
     LINEARIZABLE = "linearizable"
     """Every write acknowledged before the read began, and no write that is later lost."""
     RECENT = "recent"
-    """Every write acknowledged before the read began, unless it was lost. A write shown may later be lost."""
+    """Every write acknowledged before the read began, except lost ones. The read may also show a write that is
+    later lost."""
     BOUNDED = "bounded"
-    """Like `RECENT`, but may be out of date by the maximum lag that the read states. Without one, `STALE`."""
+    """Like `RECENT`, but the result may be out of date by up to the maximum lag that the client requests. If the
+    client requests no maximum, this is the same as `STALE`."""
     STALE = "stale"
     """Any earlier state."""
 
 
 class Guarantee(enum.StrEnum):
-    """A guarantee that users expect beyond the system's contract. A scenario can require it."""
+    """A guarantee that a scenario can require in addition to the contract, because users expect it."""
 
     NO_LOSS = "no acknowledged write is lost"
     READS_LAST = "no acknowledged or read write is lost"
-    """No write is lost that was acknowledged, or that a read from any node has returned."""
+    """A write is never lost once it has been acknowledged, or returned by a read from any node."""
 
 
 class Permit(enum.StrEnum):
@@ -111,8 +113,8 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     replica_storage: Medium = Medium.DISK
     """Whether a replica's copy must be on disk or may be in memory. The primary's copy counts only on disk."""
     any_majority: bool = False
-    """The primary may acknowledge a write before its own flush if one more replica has flushed the write
-    instead, as Raft and Zab allow."""
+    """The primary may acknowledge a write before flushing it, if an additional replica has flushed it instead.
+    Raft and Zab allow this."""
     degrades: bool = False
     """The system may acknowledge a write with fewer copies, for example when no replica answers. It must then
     mark the write as degraded in its reply to the client."""
@@ -121,13 +123,13 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     first record the degraded state in a witness, as Patroni does in etcd."""
     quorum_shrinks: bool = False
     """The quorum is a majority of the current members, as in Galera. A node that shuts down cleanly is no longer
-    a member, so the last member may acknowledge writes alone if it reports itself as `degraded`. A cluster that
-    has lost its quorum needs an operator."""
+    a member, so the last remaining member may acknowledge writes alone, provided that it reports itself as
+    `degraded`. A cluster that has lost its quorum needs an operator."""
     kill_destroys_replica_copy: bool = False
     """A replica keeps its copy in process memory instead of the page cache, so a kill destroys the copy."""
     resync_invalidates_copy: bool = False
-    """A node resynchronizes by overwriting its data in place. It has no usable copy while it catches up, or
-    after a failed flush."""
+    """A node resynchronizes by overwriting its data in place. Its copy is therefore unusable until it has caught
+    up. A failed flush also makes the copy unusable."""
 
 
 class FailoverRules(Struct, frozen=True, kw_only=True):
@@ -150,15 +152,15 @@ class ReadRules(Struct, frozen=True, kw_only=True):
     """What reads and transactions may return. A pending write is one that is still waiting for its copies."""
 
     visibility: Visibility = Visibility.ON_ACK
-    """Whether a write becomes readable on the primary only when it has its copies, or while it is pending."""
+    """Whether a write is readable on the primary while it is pending, or only once it has its copies."""
     stale_reads: bool = False
     """Any read may return outdated data, even a read from the primary. Set this if a former primary may keep
     answering after a failover."""
     replicas_show_pending_writes: bool = False
     """A read from a replica may return a pending write, regardless of `visibility`."""
     peek_shows_pending_writes: bool = False
-    """The operation `peek` may return a pending write on any node, even a write that later fails. Other read
-    operations are not affected."""
+    """The operation `peek`, which reads one node's local state, may return a pending write, even one that later
+    fails. Other read operations are not affected."""
     apply_delay_s: float = 0.0
     """How many seconds a replica may deliberately wait before it applies a write, as with PostgreSQL's
     `recovery_min_apply_delay`."""
@@ -220,7 +222,7 @@ class Contract(Struct, frozen=True, kw_only=True):
     def spare(self) -> int:
         """The number of replicas that can fail while the primary still replicates and acknowledges writes.
 
-        An elected primary may also need a majority to keep its lease.
+        A primary that was elected automatically may also need a majority of the nodes to keep its lease.
         """
         elected = self.failover.kind is Failover.AUTOMATIC and self.copies.count > 1
         return len(self.nodes) - max(self.copies.count, self._majority if elected else 0)
@@ -240,7 +242,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def replica_reads(self) -> Reads:
-        """The guarantee for reads from a replica. Its lag can be bounded only if the primary is never stale."""
+        """The guarantee for reads from a replica. Staleness is bounded only if primary reads are never stale."""
         return Reads.STALE if self.primary_reads is Reads.STALE else Reads.BOUNDED
 
     @property
@@ -268,7 +270,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         """Return whether these members, whose disks are intact, can elect a primary.
 
         A member may be a witness. The nodes in `after_power_cut` may have lost unflushed entries in a power cut.
-        `last` is the most recent primary, which has every entry.
+        `last` names the most recent primary, whose log has every entry.
         """
         if len(members) < self._majority:
             return False
@@ -280,7 +282,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def cover_all_writes(self, logs: Collection[str]) -> bool:
-        """Return whether every acknowledged write that needed a replica is on at least one of these replicas."""
+        """Return whether the replicas named in `logs` together have every write that required a replica's copy."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
         return len(logs) >= (self._logs if self.copies.count > 1 else 1)
@@ -324,7 +326,7 @@ def contract_for(
       `hybrid` (by default, the first two).
     - `gives_up` applies to `semi_sync_memory`. It means that an election stops waiting for the old primary after
       a timeout, even if no other node is certain to have every write.
-    - `lossy_switchover` permits a planned switchover to lose the last writes, which even `async` does not.
+    - `lossy_switchover` permits a planned switchover to lose the last writes. By default no mode permits that.
     - `degrades` and `any_majority` are described in `CopyRules`. `any_majority` applies only to `quorum` with at
       least three nodes.
     """

@@ -1,8 +1,8 @@
 """Node events: what a node reports about its log and its role. They are the evidence for copies and elections.
 
 Node events are optional. A node prints them to standard output, and `System.report` converts each line to one of
-these records. The harness stores the output off the machine, so wiping a disk destroys no evidence. A node must
-print each event *before* it acts on it. For example, it must print `Stored` before it acknowledges the write.
+the records below. The harness stores the output outside the node, so wiping a disk destroys no evidence. A node
+must print each event *before* acting on it. For example, it must print `Stored` before it acknowledges a write.
 
 `at_ns` is the node's CLOCK_MONOTONIC, relative to the start of the run. An epoch is what Raft calls a term.
 """
@@ -54,9 +54,10 @@ class Elected(NodeEvent, frozen=True, kw_only=True):
     """The nodes whose logs the election compared, including this node."""
     log_epoch: Int64
     log_offset: Int64
-    """The node's log ended at (`log_epoch`, `log_offset`). Later entries of older epochs will be truncated."""
+    """The node's log ended at (`log_epoch`, `log_offset`) when it was elected. Other nodes must truncate any
+    entries of older epochs beyond this point."""
     gave_up_on: str | None = None
-    """The old primary, if the election stopped waiting for it, although the others might lack some writes."""
+    """The old primary, if the election stopped waiting for it despite the risk of losing writes."""
 
 
 class SteppedDown(NodeEvent, frozen=True, kw_only=True):
@@ -67,17 +68,17 @@ class SteppedDown(NodeEvent, frozen=True, kw_only=True):
 
 
 class Waiting(NodeEvent, frozen=True, kw_only=True):
-    """The node knows of no primary and may not become primary yet. `reason` describes what it is waiting for."""
+    """The node knows of no primary, and cannot become primary yet. `reason` describes what it is waiting for."""
 
     epoch: Int64
     reason: str
 
 
 class Truncated(NodeEvent, frozen=True, kw_only=True):
-    """The node removed entries `first` to `last` of `epoch` from its log, to follow a primary.
+    """The node removed entries `first` to `last` of `epoch` from its log, to match the log of a primary.
 
-    `follows` is the epoch of that primary, if the system reports it. With `by_snapshot`, the node replaced its log
-    by a snapshot that lacks these entries.
+    `follows` is the epoch of that primary, if the system reports it. If `by_snapshot` is true, the node replaced
+    its log with a snapshot that lacks these entries.
     """
 
     epoch: Int64
@@ -90,7 +91,7 @@ class Truncated(NodeEvent, frozen=True, kw_only=True):
 class Started(NodeEvent, frozen=True, kw_only=True):
     """The node's process started and recovered its log up to (`log_epoch`, `log_offset`). An empty log is (0, 0).
 
-    `identity` changes when the disk is replaced. `applied` is the offset of the state from which the node started.
+    `identity` changes when the disk is replaced. `applied` is the last offset included in the recovered state.
     """
 
     identity: str
@@ -106,7 +107,7 @@ class Applied(NodeEvent, frozen=True, kw_only=True):
 
 
 class Degraded(NodeEvent, frozen=True, kw_only=True):
-    """The primary continues with fewer copies. New acknowledged writes are only on the nodes `in_sync`."""
+    """The primary now requires fewer copies. It acknowledges writes that are only on the nodes in `in_sync`."""
 
     epoch: Int64
     in_sync: tuple[str, ...]

@@ -1,7 +1,7 @@
 """The base class of faults.
 
-The engine injects a fault and later heals it. Both steps return evidence that they took effect, because a fault
-that silently did nothing would let any system pass.
+Acked's engine injects a fault and later heals it. Both steps return evidence that they took effect, because a
+fault that silently did nothing would let any system pass.
 """
 
 from abc import abstractmethod
@@ -47,19 +47,22 @@ class World(Protocol):
         """Return a machine by name."""
 
     async def hold(self, name: str) -> None:
-        """Prevent the system on `name` from being restarted. Call this before taking the node down."""
+        """Prevent restarts of the system on machine `name` until `release`. Call this before stopping the node."""
 
     async def release(self, name: str) -> bool:
-        """Undo one `hold`. If it was the last one, start the system unless it is running, and return True.
+        """Undo one `hold`. If no holds remain, make sure that the system is started, and return True.
 
         The hold is removed even if the start fails. Raises NodeError if the machine has no power.
         """
 
     async def pause(self, name: str, by: object) -> None:
-        """Stop the processes of a `Pausable` machine on behalf of `by`. Call `resume` even if this raises."""
+        """Pause a `Pausable` machine's processes. `by` identifies the caller. Call `resume` even after errors."""
 
     async def resume(self, name: str, by: object) -> bool:
-        """Undo the pause requested by `by`. If it was the last one, resume and return True. Safe to call twice."""
+        """Undo the pause that `by` requested. Calling this twice is safe.
+
+        If no other pauses remain, resume the processes and return True.
+        """
 
     def alone(self, name: str, part: str) -> AbstractAsyncContextManager[None]:
         """Lock a part of a machine, such as its clocks, so that no other fault disturbs a measurement."""
@@ -74,14 +77,15 @@ class Fault(Plugin):
     entry_point_group = "acked.faults"
 
     needs: tuple[Capability, ...] = ()
-    """What the fault requires: protocols of the machines or the network, or optional methods of `System`."""
+    """The capabilities that the fault requires. Each is a protocol that the machines or the network must
+    implement, or an optional method of `System`."""
 
     effects: Collection[Effect] | None = None
     """What the fault does, which determines the losses that are permitted. `inject` may update this to match what
     happened. If it is None, a write that is lost after the fault makes the run inconclusive."""
 
     internal_options: Collection[str] = ("seed", "within_s")
-    """The options that affect only how Acked injects the fault. Reports omit them when they explain a finding."""
+    """The options that affect only how Acked injects the fault. Reports omit them when they describe the fault."""
 
     in_fuzzing: FuzzSpec | None = None
     """How `acked fuzz` generates the fault. Set this on the class."""
@@ -110,14 +114,14 @@ class Fault(Plugin):
         return "primary"
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the fault can affect this node now. The engine waits a few seconds for a suitable node.
+        """Return whether the fault can affect node `name` now. The engine waits a few seconds for such a node.
 
         If a fault does not implement this method, the engine prefers nodes on which a process is running.
         """
         raise NotImplementedError
 
     def bind(self, system: System) -> None:
-        """Check the options against the system before any machine starts, or raise SettingError."""
+        """Raise SettingError if the options do not suit `system`. Called before any machine starts."""
 
     @cached_property
     def key(self) -> str:

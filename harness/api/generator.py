@@ -1,10 +1,11 @@
 """Generators decide what the clients do next. They are pure, seeded, immutable values.
 
-Each client has a worker. One worker at a time calls `next`, and receives a `Step` and the next generator. The same
-generator and context always give the same result, so a run can be replayed. The design comes from Jepsen.
+Each client is driven by a worker. The workers call `next` one at a time. Each call returns a `Step` (such as an
+operation to perform) and the generator to use for the following call. The same generator and context always give
+the same result, so a run can be replayed. The design comes from Jepsen.
 
-`lift` converts plain values to generators. An `Invocation` is performed once, a list runs in order, and None is
-empty. A function is called with the `Context` for each operation, until it returns None.
+`lift` converts plain values to generators. An `Invocation` is performed once, the items of a list run in order,
+and None yields nothing. A function is called with the `Context` to get each operation, until it returns None.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,9 +19,9 @@ from harness.randomness import Draws, advance
 
 
 class Context(Struct, frozen=True, kw_only=True):
-    """The worker that asks for a step, and the time since the history's origin.
+    """Tells a generator which worker is asking for a step, and when. `now_ns` counts from the start of the run.
 
-    In the mask `busy`, bit w is set while worker w has an operation in progress. It never includes `worker`.
+    In the mask `busy`, bit w is set while worker w has an operation in progress. The asking worker's bit is clear.
     """
 
     now_ns: int
@@ -51,8 +52,8 @@ Step: TypeAlias = Invocation | Wait | Blocked | None
 class Generator(Protocol):
     """A source of steps.
 
-    An exhausted generator must stay exhausted. The operation that a worker gets must not depend on how often the
-    worker has asked for it.
+    An exhausted generator must stay exhausted. A worker that is told to wait will ask again, and the number of
+    such repeated calls must not affect which operation it finally gets.
     """
 
     def next(self, context: Context) -> "tuple[Step, Generator]":
@@ -60,7 +61,6 @@ class Generator(Protocol):
 
 
 Source: TypeAlias = "Generator | Invocation | Sequence[Source] | Callable[[Context], Step] | None"
-"""Anything that `lift` accepts."""
 
 
 def lift(source: Source) -> Generator:
@@ -79,7 +79,7 @@ def lift(source: Source) -> Generator:
 def stateful(
     step: "Callable[[Context, Any, Draws], tuple[Step, Any]]", state: Any, *, seed: int
 ) -> Generator:
-    """Return a generator that calls `step(context, state, draws)` for each step and the next state.
+    """Return a generator that calls `step(context, state, draws)`, which returns a `Step` and the new state.
 
     `step` must be pure: it must not modify its state, and must take all randomness from `draws`.
     """
@@ -146,16 +146,16 @@ class _InOrder(Struct, frozen=True, kw_only=True):
 
 
 CATCH_UP_NS = 50_000_000
-"""If the workers fall behind, `rate` lets them catch up on at most this much time."""
+"""If the workers fall behind schedule, `rate` lets them make up for at most this much lost time."""
 
 
 def time_limit(source: Source, span_ns: int) -> Generator:
-    """Run the source for `span_ns`, counted from the first request."""
+    """Run the source for `span_ns`, counted from the first call of `next`."""
     return _TimeLimit(child=lift(source), span_ns=span_ns, end_ns=None)
 
 
 def rate(source: Source, per_second: float) -> Generator:
-    """Space the operations of all workers evenly, at `per_second`. 0 is unlimited.
+    """Space the operations of all workers evenly, at a total rate of `per_second`. 0 means no limit.
 
     A worker that asks too early is assigned a later time slot. Workers therefore never compete for a slot, and
     each operation costs at most two calls of `next`, however many workers there are.

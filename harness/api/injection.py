@@ -12,7 +12,7 @@ class Effect(enum.StrEnum):
     """What a fault does to its targets. Checkers use effects, never the name of a fault."""
 
     MEMORY_LOST = "memory-lost"
-    """Unflushed data is lost at the injection, as in a power cut."""
+    """Unflushed data is lost when the fault is injected, as in a power cut."""
     DISK_LOST = "disk-lost"
     """All stored data is lost, and the node returns with a blank disk."""
     DISK_DAMAGED = "disk-damaged"
@@ -20,17 +20,17 @@ class Effect(enum.StrEnum):
     BIT_FLIPPED = "bit-flipped"
     """One stored bit is changed. A node that verifies checksums must notice."""
     FLUSHES_LIED = "flushes-lied"
-    """Flushed data is not durable until the heal."""
+    """The disk reports that flushes succeed, but the data is not durable until the fault is healed."""
     DISK_FAILED = "disk-failed"
     """Reads, writes or flushes fail with an error."""
     KILLED = "killed"
-    """The processes end at the injection, and do not restart before the heal."""
+    """The processes end when the fault is injected, and do not restart until it is healed."""
     SHUT_DOWN = "shut-down"
     """Accompanies `KILLED`: the processes were asked to shut down, and exited cleanly."""
     STOP_TIMED_OUT = "stop-timed-out"
     """Accompanies `KILLED`: the processes were asked to shut down, and were killed before they finished."""
     PARTLY_KILLED = "partly-killed"
-    """Some processes end at the injection. The node may stop answering until the heal, or may keep working."""
+    """Only some processes are killed. The node may keep working, or stop answering until the fault is healed."""
     PAUSED = "paused"
     """The processes are stopped until the heal."""
     SLOWED = "slowed"
@@ -46,7 +46,7 @@ class Effect(enum.StrEnum):
     UNFENCED = "unfenced"
     """Nothing stops the target from answering as the primary after it has been replaced."""
     FAILED_OVER = "failed-over"
-    """Another server takes over behind the target's endpoint."""
+    """The target's endpoint is now served by a different server."""
     PROMOTED = "promoted"
     """An operator makes the target the primary."""
     FORCED = "forced"
@@ -63,7 +63,7 @@ UNRELIABLE_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 
 
 class Stall(Struct, frozen=True, kw_only=True):
-    """A flush stall. No flush finished for at least `for_ns`, measured by the harness from the start of the stall.
+    """A stall of a disk's flushes. No flush finished for at least `for_ns` after the injection began.
 
     `caveat` is a sentence that describes what else was delayed. It is empty if only flushes were stalled.
     """
@@ -73,7 +73,7 @@ class Stall(Struct, frozen=True, kw_only=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """One observation of whether a fault or its heal took effect. It must not rely on the injecting tool."""
+    """One observation of whether a fault or its heal took effect, independent of the tool that injected it."""
 
     what: str
     """The observation in one line, such as "412 packets dropped n1 -> n2"."""
@@ -82,13 +82,14 @@ class Evidence(Struct, frozen=True, kw_only=True):
     idle: bool = False
     """The fault certainly had no effect, as in "nothing ran on n1"."""
     node: str | None = None
-    """The node that was observed, or None for all targets. If `shown` is true, the node becomes a target."""
+    """The node that was observed, or None for all targets. If `shown` is true, this node is added to the targets
+    of the injection."""
     cut: tuple[tuple[str, str], ...] = ()
     """The links that the fault blocks, each as source and destination."""
     remark: str = ""
     """Extra text to show when a report explains a loss, such as who performed a switchover."""
     observed_ms: int = 0
-    """How long before `inject` returned the observation began. For example, a ping takes time to time out."""
+    """The time from the start of the observation until `inject` returned, such as the wait for a ping timeout."""
     stall: Stall | None = None
     """How long the disk of `node` stalled its flushes."""
 
@@ -99,14 +100,14 @@ def idle(what: str, node: str | None = None) -> Evidence:
 
 
 class Injection(Struct, frozen=True, kw_only=True):
-    """A fault as it happened. Times are nanoseconds since the history's origin.
+    """The record of one injected fault. Times are nanoseconds since the start of the run.
 
     The fault was possibly active from `from_ns` to `until_ns`, and certainly from `injected_ns` to `healing_ns`.
     """
 
     id: int
     name: str | None = None
-    """The name that the scenario gives the injection with `as`."""
+    """The name of the injection, from the scenario's field `as`."""
     fault: str
     targets: tuple[str, ...]
     spared: tuple[str, ...] = ()
@@ -116,12 +117,12 @@ class Injection(Struct, frozen=True, kw_only=True):
     primary: str | None = None
     """The primary at the time of the injection, if the choice of the target depended on it."""
     still_primary: bool | None = True
-    """Whether `primary` still reported that role. None if it did not answer."""
+    """Whether the node `primary` still reported that it was the primary. None if it did not answer."""
     candidates: tuple[str, ...] = ()
     """The nodes whose logs were compared, if the target was `successor` (a replica that is safe to promote)."""
     detail: str = ""
     effects: tuple[Effect, ...] | None = None
-    """None if the fault declares no effects, and so may have done anything."""
+    """None if the fault does not declare its effects. Checkers then assume that it may have done anything."""
     from_ns: Int64
     injected_ns: Int64 | None = None
     healing_ns: Int64 | None = None
@@ -130,7 +131,7 @@ class Injection(Struct, frozen=True, kw_only=True):
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
     compared: tuple[str, ...] = ()
-    """The nodes whose logs were compared, if this is a promotion that Acked forced to end the run's outage."""
+    """If Acked forced this promotion to end an outage at the end of the run, the nodes whose logs it compared."""
 
     def has_effect(self, *effects: Effect) -> bool:
         """Return whether the fault declares one of these effects. False if it is known to have done nothing."""
@@ -164,7 +165,7 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def injection_proven(self) -> bool:
-        """Whether some evidence confirms the injection, and all other evidence confirms it or is `idle`."""
+        """Whether at least one observation confirms the injection, and all the others are `shown` or `idle`."""
         return self._settled and not self.idle and any(evidence.shown for evidence in self.injected)
 
     @property

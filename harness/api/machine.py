@@ -1,7 +1,7 @@
 """The interface of machines and clusters.
 
-Every backend implements `Machine` and `Cluster`. Each optional capability is a separate protocol, which
-callers test with `isinstance`. `Cluster.missing` explains why a capability is unavailable.
+A backend provides the machines for a run, for example as local processes or over SSH. Every backend implements
+`Machine` and `Cluster`. Each optional capability is a separate protocol, which callers test with `isinstance`.
 """
 
 import signal
@@ -25,7 +25,7 @@ Capability = Callable[..., object]
 """A protocol of machines or of their network, or an optional method such as `System.promote`."""
 
 Link = tuple[str, str]
-"""A direction of traffic: (from, to), machine names or CLIENTS."""
+"""A direction of traffic, as (source, destination). Each is a machine name or CLIENTS."""
 
 OnLine = Callable[[int, bytes], None]
 """Receives the arrival time (CLOCK_MONOTONIC, ns) and the text of each output line, without the newline."""
@@ -35,7 +35,7 @@ OnMachineLine = Callable[[str, int, bytes], None]
 
 
 class UnexpectedExit(Struct, frozen=True, kw_only=True):
-    """The exit of a supervised process that Acked did not cause and was not waiting for."""
+    """Records that a supervised process exited, although Acked neither stopped it nor was waiting for it."""
 
     node: str
     process: str
@@ -52,7 +52,7 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
     def description(self) -> str:
         """What happened, in one line without the time."""
         if self.process == MACHINE:
-            what = f"the machine {self.node} is gone, with all that ran on it"
+            what = f"the machine {self.node} crashed, and all its processes ended"
         else:
             what = f"{self.process} on {self.node} {_ending(self.status)}"
         detail = f": {self.last_line}" if self.last_line else ""
@@ -74,8 +74,8 @@ OnUnexpectedExit = Callable[[UnexpectedExit], None]
 class ClockSample(Struct, frozen=True, kw_only=True):
     """One comparison of a machine's monotonic clock with the harness's clock.
 
-    At harness time `at_ns`, the machine was ahead by `ahead_ns` ± `error_ns`. The error is half the round trip,
-    which is a strict bound (Cristian, 1989). `start` identifies the boot, because each boot resets the clock.
+    At harness time `at_ns`, the machine was ahead by `ahead_ns` ± `error_ns`. The error is at most half the round
+    trip (Cristian, 1989). `start` identifies the machine's current boot, because a reboot resets the clock.
     """
 
     at_ns: int
@@ -102,7 +102,7 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
-    """The size limit of each log and of each `Machine.get`. A log that reaches it ends with a LOG_CUT line."""
+    """The size limit for each log and each `Machine.get` download. A log at the limit ends with a LOG_CUT line."""
     disk_mb: int = DISK_MB
     needs: frozenset[Capability] | None = frozenset()
     """The capabilities that the run's faults need, or None if unknown. A cluster need not prepare any others."""
@@ -112,7 +112,7 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     on_port_conflict: Callable[[str], None] | None = None
     """Receives an error message if another server begins to listen on one of the `ports` during the run."""
     on_line: OnMachineLine | None = None
-    """Receives the standard output of all supervised processes, which is then not written to the logs."""
+    """Receives the standard output of all supervised processes. If this is set, that output is not logged."""
     on_unexpected_exit: OnUnexpectedExit | None = None
     on_clock: OnClock | None = None
     """Receives periodic samples from machines that have their own clocks."""
@@ -190,8 +190,8 @@ class Machine(Protocol):
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
         """Flush a file, or the entries of a directory. With `file_system`, flush the whole file system instead.
 
-        Flush only files that you wrote yourself. Flushing the server's files could hide a loss. Never run the
-        program `sync` instead, because some versions flush the disks of all machines on a host. Raises NodeError.
+        Flush only files that you wrote yourself, because flushing the server's files could hide a lost write. Do
+        not run the program `sync`: some versions flush the disks of all machines on a host. Raises NodeError.
         """
 
     @abstractmethod
@@ -216,14 +216,14 @@ class Machine(Protocol):
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
         """Send the signal `by` to processes, without waiting. Their exit is then not an `UnexpectedExit`.
 
-        The signal goes to all processes, or to those that `NamedProcesses` finds by `name`. If `by` is 0, the exit
-        is only marked as expected, and no signal is sent.
+        If `name` is given, only processes with that name get the signal (see `NamedProcesses`). If `by` is 0, no
+        signal is sent, but the exit is still marked as expected.
         """
 
 
 @runtime_checkable
 class UserDirectories(Protocol):
-    """A machine with data directories for servers that do not run as root and cannot enter `directory`."""
+    """A machine that provides data directories for non-root servers, which cannot access `Machine.directory`."""
 
     async def directory_of(self, user: str) -> str:
         """Create a private directory for a user on the machine's disk, and return its path.
@@ -247,10 +247,10 @@ class Cluster(Protocol):
     """All machines of one run and the network between them."""
 
     exposed: str = ""
-    """If other hosts can connect to the system and write unexpected data, the reason why. Valid after `up`."""
+    """Explains why other hosts can connect to the system and write to it. Empty if they cannot. Set by `up`."""
 
     patience_s: float = 0.0
-    """The extra seconds that these machines get for startup, injections and recovery, because they are slow."""
+    """The extra seconds that Acked allows for startup, fault injection and recovery if the machines are slow."""
 
     @property
     def backend(self) -> str:
@@ -292,7 +292,7 @@ class OwnFiles(Protocol):
 
 @runtime_checkable
 class DetectsUnreachableMachines(Protocol):
-    """A cluster that notices when a machine becomes permanently unreachable without a fault."""
+    """A cluster that notices when a machine becomes permanently unreachable, other than by an injected fault."""
 
     async def lost(self) -> str:
         """Wait until a machine has become unreachable, and return a message that describes the problem."""

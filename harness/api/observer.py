@@ -8,7 +8,7 @@ from harness.history.history import Clock, Int64, Operation
 
 
 class StatusSample(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The status that a node reported at `at_ns` nanoseconds since the history's origin."""
+    """The status that a node reported, `at_ns` nanoseconds after the start of the run."""
 
     at_ns: Int64
     node: str
@@ -33,10 +33,10 @@ class Observer:
         """Called when a phase begins, such as "up", "run" or "heal"."""
 
     def on_return(self, operation: Operation) -> None:
-        """Called after the outcome of an operation, which may be a timeout, has been recorded."""
+        """Called after an operation has completed or timed out, and its outcome has been recorded."""
 
     def on_injection(self, injection: Injection) -> None:
-        """Called after the new state of a fault injection has been recorded."""
+        """Called each time the record of an injected fault changes, for example when the fault is healed."""
 
     def on_status(self, samples: tuple[StatusSample, ...]) -> None:
         """Called after the nodes were asked for their status. This never happens in a simulation."""

@@ -35,7 +35,7 @@ class OptionField(Struct):
 
 
 class OptionSurvey(dict[str, Any]):
-    """An empty mapping that records which options a plugin reads, so that `acked list` can show them."""
+    """An empty mapping that `acked list` passes to a plugin as its options, to record which ones it reads."""
 
     def __init__(self) -> None:
         self.fields: dict[str, OptionField] = {}
@@ -56,13 +56,13 @@ class OptionSurvey(dict[str, Any]):
 class Options(Struct, frozen=True):
     """The base class of a plugin's options. Each field of a subclass is one option.
 
-    A field's type determines the allowed values. `msgspec.Meta` adds bounds, and the description that `acked list`
-    shows. A field without a default is required.
+    A field's type determines the allowed values. Annotate it with `msgspec.Meta` to add bounds, or a description
+    for `acked list`. A field without a default is required.
     """
 
     @classmethod
     def read(cls, given: Mapping[str, Any]) -> Self:
-        """Return the options. Raises SettingError for an unknown name, a missing one, or a wrong value."""
+        """Return the options. Raises SettingError if an option is unknown, missing or has an invalid value."""
         fields = _fields(cls)
         if isinstance(given, OptionSurvey):
             given.fields.update((name, _described(field)) for name, field in fields.items())
@@ -129,7 +129,8 @@ def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
         name, (kind, _) = field.encode_name, _unwrapped(field.type)
         if choices := _choices(kind):
             raise SettingError(name, f"{name} cannot be {value!r}", choices) from error
-        if not (expected := allowed_by(field.type)) or " - at `" in str(error):  # or a nested value is wrong
+        # msgspec's message contains " - at `" if the invalid value is nested in a list or a mapping.
+        if not (expected := allowed_by(field.type)) or " - at `" in str(error):
             raise SettingError(name, f"{name} cannot be {value!r}: {error}") from error
         allowed = ("true", "false") if isinstance(kind, inspect.BoolType) else ()
         raise SettingError(name, f"{name} is {expected}, not {value!r}", allowed) from error
@@ -142,7 +143,7 @@ def _described(field: msgspec.structs.FieldInfo) -> OptionField:
 
 
 def _unwrapped(declared: Any) -> tuple[inspect.Type, str]:
-    """Return a type without its `| None`, and its description."""
+    """Return the declared type with any `| None` removed, and the description from its `Meta` annotation."""
     kind, meaning = inspect.type_info(declared), ""
     while True:
         match kind:

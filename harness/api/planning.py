@@ -1,13 +1,13 @@
 """Records with which a fault, a system or a backend tells `acked fuzz` and `acked verify` how to use it.
 
-A fault takes part through two optional class attributes:
+A fault opts in to these commands through two class attributes:
 
     class Crash(Fault):
         in_fuzzing = FuzzSpec()
         in_matrix = Column(variants=variants_for("primary", "all"))
 
 A fault without these attributes is injected only if a scenario names it. The fuzzer generates a third-party fault
-only if `--fault` names it, so that installing a package does not change the scenario that a seed generates.
+only if `--fault` names it. Otherwise, installing a package would change the scenario generated from each seed.
 
 The matrix is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
 """
@@ -50,11 +50,11 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
     injection: Callable[[Draws, int], InjectionSpec] = draw_one_target
     """Generates one injection from a random source and the number of nodes."""
     covered: bool = True
-    """A system's guarantees should hold under this fault. False for a disk that ignores flushes, for example."""
+    """Whether a system's guarantees should hold under this fault. They need not if a disk ignores flushes."""
     crash: bool = False
     """The fault can be injected at an exact point in a write, such as just before a flush."""
     operated: bool = False
-    """The fault is generated only with manual failover."""
+    """The fuzzer generates the fault only in scenarios with manual failover."""
     own_target: bool = False
     """The fault always gets its own target, and never reuses the targets of another fault."""
     between: Callable[[Draws], Mapping[str, Any]] | None = None
@@ -64,7 +64,7 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
 
 
 class Setup(Struct, frozen=True, kw_only=True):
-    """The fields of a generated scenario, except its faults. `pace` multiplies the fuzzer's rate of operations."""
+    """The fields of a generated scenario, except its faults. `pace` scales the default rate of operations."""
 
     nodes: int
     settings: Mapping[str, Any]
@@ -85,13 +85,13 @@ class SetupConstraints(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Any]
     workload: str | None
     faults: tuple[FuzzSpec, ...]
-    """The faults that the user named. Empty if the fuzzer chooses them."""
+    """The faults that the user named with `--fault`. Empty if the fuzzer chooses them."""
     effects: frozenset[Effect]
-    """The possible effects of this seed's faults. Prefer settings and workloads that are sensitive to them."""
+    """The possible effects of the scenario's faults. Prefer settings and workloads that are sensitive to them."""
 
 
 class Variant(Struct, frozen=True, kw_only=True):
-    """One way to inject a fault: its options and its target. With None, the fault's default target is used."""
+    """One way to inject a fault. If `target` is None, the fault's default target is used."""
 
     label: str
     target: str | None = None
@@ -104,7 +104,7 @@ def variants_for(*targets: str) -> tuple[Variant, ...]:
 
 
 class Column(Struct, frozen=True, kw_only=True):
-    """How `acked verify --fault` injects a fault by itself. Each variant gets a test case."""
+    """Describes how `acked verify --fault` tests a single fault. Each variant becomes a test case."""
 
     variants: tuple[Variant, ...] = variants_for("primary", "replica", "holder")
     seeded: bool = False
@@ -115,7 +115,6 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
     """A fault scenario that an adapter adds to the matrix. It destroys the primary and promotes a replica."""
 
     what: str
-    """A description of what happens."""
     asks: str
     """The question that the scenario answers."""
     before: Mapping[str, InjectionSpec] = {}
@@ -127,7 +126,8 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
 class KnownBadConfiguration(Struct, frozen=True):
     """A mode that must lose acknowledged writes in `fault_scenario`, whatever the settings.
 
-    If it loses none, the faults were too weak to test anything, so the scenario cannot pass in other modes either.
+    If it loses none, the scenario's faults were too weak to test anything. Acked then does not let the scenario
+    pass in any other mode.
     """
 
     fault_scenario: str
@@ -145,22 +145,23 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     why: str = ""
     """Explains to the user why some scenarios or modes are omitted."""
     saves_time: bool = False
-    """Scenarios are omitted only to save time, so a user's own configuration is still tested with all of them."""
+    """True if scenarios are omitted only to save time. A test of a user's own configuration then runs them all."""
     server_timeout_s: float = 0.0
     """The minimum timeout that the clients of a real database need on this backend."""
     least_timeout_s: float = 0.0
-    """On a backend where faults take seconds to take effect, the system's longest timeout is raised to this."""
+    """If the system's longest timeout is shorter than this, Acked raises it. Set this on a backend where faults
+    need several seconds to take effect."""
     rate: float | None = None
     """A reduced rate of operations per second, for a slow backend."""
 
 
 BUG = "bug"
-"""The setting that names the bug to plant."""
+"""The name of the setting that selects a planted bug, which is a deliberate bug for Acked to find."""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """Replaces `before` with `after` in one module. `before` must occur exactly once."""
+    """Replaces the text `before` with `after` in a module's source code. `before` must occur exactly once."""
 
     module: str
     before: str
@@ -183,7 +184,6 @@ class Bug:
 
     name: str
     summary: str
-    """What the system does wrong."""
     edits: tuple[Edit, ...]
     where: Where = field(default_factory=Where)
     needs: tuple[str, ...] = ()

@@ -2,10 +2,10 @@
 
 An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does the rest:
 
-1. Monitor: ask the primary for its log position several times a second, over the clients' network.
-2. Fence: if it stops answering, kill it so that it acknowledges no more writes.
-3. Choose: detach the replicas and select the one with the longest log. This waits until enough caught-up replicas
-   answer to be sure that one of them has every write that the replication mode guarantees.
+1. Monitor: ask the primary for its log position several times a second, over the network that the clients use.
+2. Fence: if the primary stops answering, kill it so that it acknowledges no more writes.
+3. Choose: detach the replicas and select the one with the longest log. This step waits until enough caught-up
+   replicas answer. At least one of them must be certain to have every write that the replication mode guarantees.
 4. Promote that replica.
 5. Rejoin: replicas whose log is a prefix of the new primary's log follow it. All other nodes are cloned again.
 
@@ -46,7 +46,7 @@ class ReplicatedServer(Protocol):
         """End all processes of the server at once, even paused ones. Do nothing if none runs."""
 
     async def clone(self, primary: Machine) -> None:
-        """Copy the primary's data to the stopped server, or only erase its data if it fetches its own copy."""
+        """Copy the primary's data to this stopped server. If the server fetches a copy itself, just erase it."""
 
     async def position(self) -> int:
         """Return the log position that the server would have if promoted. Must answer within about a second."""
@@ -74,8 +74,9 @@ class Demotable(Protocol):
 class _Member:
     """One node, and the task that brings it into its role.
 
-    An idle marker process runs next to the server, and faults kill or pause both. If the group itself stops the
-    server for cloning, the marker keeps running, so neither the group nor the engine considers the node down.
+    An idle "marker" process runs next to the server, and faults kill or pause both. When the group stops the
+    server to clone it, the marker keeps running. This distinguishes a node that is being cloned from one that
+    has crashed.
     """
 
     def __init__(self, server: ReplicatedServer) -> None:
@@ -85,7 +86,7 @@ class _Member:
         self.needs_clone = False
         self.caught_up = False
         self.log_start = 0  # a clone may be unable to serve the log before this position
-        self.led = 0  # the epoch in which this disk belonged to the primary, or 0
+        self.led = 0  # the epoch in which this node was the primary, or 0 if its data has since been replaced
         self.left_alone = False
         self.problem = ""
         self.joining: asyncio.Task[None] | None = None
@@ -111,7 +112,7 @@ class _Member:
         if self._process is None:
             await self.server.kill()  # an interrupted start may have left a process
             self._process = await self.server.start(primary)
-            if not self._process:  # otherwise every failover would kill and restart the replicas
+            if not self._process:  # without the process, every failover would kill and restart the replicas
                 raise UsageError(f"`start` of {type(self.server).__name__} must return the process")
 
     async def kill(self) -> None:
@@ -137,7 +138,8 @@ class _Member:
         await self.server.detach()
 
     async def hand_over(self, successor: "_Member") -> int:
-        process, self._process = self._process, None  # if `demote` shuts the server down, the node stays up
+        # Stop watching the process. `demote` may shut the server down, which must not mark the node as down.
+        process, self._process = self._process, None
         try:
             async with asyncio.timeout(WAIT_S):
                 await successor.reach(end := await cast(Demotable, self.server).demote(successor.machine))
@@ -168,7 +170,7 @@ class _Member:
             await self.server.clone(primary.machine)
             self.log_start = await primary.reach(0)
             self.needs_clone = False
-            await self._outlast_pause()  # a server that started during a pause fault would escape the pause
+            await self._outlast_pause()  # if started during a pause fault, the server would run unpaused
         await self.launch(primary.machine)
         await self.reach(0)
         if self is primary:
@@ -191,7 +193,7 @@ class _Member:
             await asyncio.sleep(_POLL_S)
 
     async def _watch_processes(self, marker: Process) -> None:
-        """Mark the node as down when the marker or the server exits. Only the engine may start it again."""
+        """Mark the node as down when the marker or the server exits. The group never restarts it by itself."""
         while marker.returncode is None and (self._process is None or self._process.returncode is None):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S):
@@ -206,11 +208,12 @@ class ReplicaGroup:
 
     An adapter delegates its methods `start`, `form`, `promote`, `compare` and `disconnect` to the group. The first
     server is the initial primary. If `contract` specifies automatic failover, the group replaces a primary that
-    has not answered for `silence_s`. Clients connect to the node `primary`. `epoch` increases with each promotion.
+    has not answered for `silence_s`. Clients should connect to the node named by the attribute `primary`. The
+    attribute `epoch` increases with each promotion.
     """
 
     OPERATOR: Final = "Acked's operator"
-    """The value of `System.switchover_by` if the group performs the manual steps of a switchover."""
+    """The value for `System.switchover_by` if switchovers are performed by this group, not by the system."""
 
     MARKER: Final = "node-marker"
     """The name of the idle process next to each server. `System.stop` must also end this process."""
@@ -233,7 +236,7 @@ class ReplicaGroup:
         return next((each for each in vars(system).values() if isinstance(each, ReplicaGroup)), None)
 
     def epoch_of(self, node: str) -> int:
-        """Return a node's `NodeStatus.epoch`. A replica belongs to an epoch once it has caught up."""
+        """Return a node's `NodeStatus.epoch`. A replica reports the current epoch only once it has caught up."""
         member = self._members[node]
         return self.epoch if member.caught_up or node == self.primary else member.led
 
@@ -265,7 +268,7 @@ class ReplicaGroup:
             self._join(member)
 
     async def form(self) -> None:
-        """Wait until all replicas follow the first primary, then begin to watch it."""
+        """Wait until all replicas follow the initial primary, then begin to monitor the primary."""
         await together(member.joining for member in self._members.values() if member.joining)
         self._formed = True
         if self._contract.failover.kind is Failover.AUTOMATIC:
@@ -288,7 +291,10 @@ class ReplicaGroup:
         await self._move_to(node, planned=True)
 
     def leave_alone(self, *nodes: str) -> None:
-        """Stop monitoring and fencing these nodes until `take_back`. A replaced primary still acts as primary."""
+        """Stop monitoring and fencing these nodes until `take_back` is called.
+
+        If one of them is the primary, it keeps acting as primary even after a failover has replaced it.
+        """
         for node in nodes:
             self._members[node].left_alone = True
 
@@ -299,7 +305,7 @@ class ReplicaGroup:
                 await together(self._members[node].detach() for node in replicas)
 
     async def take_back(self, node: str) -> bool:
-        """Undo `leave_alone`. Return True if the node is a replaced primary, which is now stopped and cloned."""
+        """Undo `leave_alone`. If the node is a replaced primary, stop it, begin to clone it, and return True."""
         member = self._members[node]
         async with self._lock:
             if replaced := member.stale:
@@ -349,7 +355,8 @@ class ReplicaGroup:
             epoch = self.epoch
             try:
                 async with asyncio.timeout(self._silence_s):
-                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - treat it as unresponsive
+                    # A primary that is left alone is treated as unresponsive.
+                    while self._members[self.primary].left_alone:  # noqa: ASYNC110 - must poll
                         await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)
             except TimeoutError:
@@ -415,7 +422,7 @@ class ReplicaGroup:
 
 
 async def _cancel(task: "asyncio.Task[None] | None") -> None:
-    """Cancel a task. Raise PluginError if a bug in the adapter had already ended the task."""
+    """Cancel a task. Raise PluginError if the task had already failed because of a bug in the adapter."""
     error = await cancel_and_wait(task) if task else None
     if error is not None and not isinstance(error, NodeError):
         raise PluginError(f"the adapter's failover ended with {type(error).__name__}: {error}") from error

@@ -1,8 +1,8 @@
 """Decides when a cluster needs an operator, and lists the operator's steps (the runbook).
 
-The contract, which describes the guarantees of the replication mode, says which nodes an election needs. If those
-nodes remain, the cluster must elect a primary without help. A node whose disk was affected by a fault counts only
-after the system reports that its log is reliable again (`NodeStatus.counts`).
+The contract (the guarantees of the replication mode) says which nodes an election needs. If those nodes still
+have their data, the cluster must elect a primary without help. After a disk fault, a node is assumed to have lost
+its data until the system reports that the node's log is reliable again (`NodeStatus.counts`).
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -34,7 +34,8 @@ def reason(
 ) -> str | None:
     """Return why a cluster without a primary needs an operator, or None if it must elect a primary by itself.
 
-    `events` are what the nodes have reported so far. `counted` are the nodes whose `NodeStatus.counts` is true.
+    `events` are the elections and log writes that the nodes have reported so far. `counted` are the nodes that
+    report a reliable log.
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator can promote a node"
@@ -58,8 +59,8 @@ def reason(
         if contract.elects(left, last=last, after_power_cut=powerless):
             return None
         return (
-            f"faults affected the disk of {', '.join(gone)} and the power of {', '.join(sorted(powerless))}: "
-            "they may have had the only copies of a write"
+            f"faults affected the disk of {', '.join(gone)}, and {', '.join(sorted(powerless))} lost power: "
+            "these nodes may have had the only copies of a write"
         )
     return f"too few members are sure to have kept their data: faults affected the disk of {', '.join(gone)}"
 
@@ -74,9 +75,9 @@ def affected_nodes(injections: Iterable[Injection], effects: Iterable[Effect]) -
 
 
 def _last_primary(events: Iterable[NodeEvent]) -> str | None:
-    """Return the reported primary of the latest epoch that has entries.
+    """Return the primary of the latest epoch in which any log entry was stored.
 
-    A primary that crashed before its first entry is ignored, because it may have left no trace on any disk.
+    An epoch without entries is ignored, because its primary may have crashed before any disk recorded the epoch.
     """
     primaries, begun = dict[int, str](), {0}
     for event in events:

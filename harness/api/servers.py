@@ -33,12 +33,12 @@ FailoverAfter = Annotated[
 
 
 def failover_timeouts(failover: str, after_s: float) -> tuple[Timeout, ...]:
-    """Return the timeout `failover_after_s`, or no timeout if failover is manual."""
+    """Return the `System.timeouts` entry for the setting `failover_after_s`, or () if failover is manual."""
     return () if failover == "manual" else (Timeout("failover_after_s", after_s, 1),)
 
 
 class ServerOptions(PortOptions, frozen=True):
-    """The settings `ports` and `parameters`, for a system whose users may set options of the server itself."""
+    """Adds the setting `parameters`, with which users pass configuration options directly to the server."""
 
     parameters: Annotated[
         Mapping[str, Any], Meta(description="options of the server itself, except addresses, paths and roles")
@@ -70,13 +70,13 @@ def describe_given(
 
 
 def check_parameter(name: str, value: object, reserved: Collection[str]) -> None:
-    """Raise SettingError unless a scenario may give a server this parameter."""
+    """Raise SettingError if the parameter's name is malformed or `reserved`, or if its value is invalid."""
     if not re.fullmatch(r"\w[\w.-]*", name, re.ASCII):
         raise SettingError("parameters", f"{name!r} is not the name of a server parameter")
     if name.lower().replace("-", "_") in (each.replace("-", "_") for each in reserved):
         raise SettingError("parameters", f"Acked sets {name} itself")
     if not isinstance(value, Parameter) or not str(value).isprintable():
-        raise SettingError("parameters", f"{name} is a number or one line of text, not {value!r}")
+        raise SettingError("parameters", f"{name} must be a number or one line of text, not {value!r}")
 
 
 def timeout_s(
@@ -86,14 +86,14 @@ def timeout_s(
     value = str(parameters.get(name, default))
     units = {"": unit_s, "us": 1e-6, "ms": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86400}
     if not (found := re.fullmatch(rf"\s*([0-9]+(?:\.[0-9]*)?)\s*({'|'.join(units)})\s*", value)):
-        raise SettingError("parameters", f"{name} is a time, not {value!r}")
+        raise SettingError("parameters", f"{name} must be a duration, not {value!r}")
     return float(found[1]) * units[found[2]]
 
 
 def server_timeout(
     parameters: Mapping[str, Parameter], name: str, *, unit_s: float = 1.0, default: float = 0
 ) -> Timeout:
-    """Return a parameter as a `Timeout`. Case, `-` and `_` in its name do not matter. Raises SettingError."""
+    """Return a parameter as a `Timeout`. The lookup ignores case and treats `-` as `_`. Raises SettingError."""
     spelled = (
         each for each in parameters if each.lower().replace("-", "_") == name.lower().replace("-", "_")
     )
@@ -112,7 +112,7 @@ def cannot_connect(server: str, error: BaseException) -> OperationFailed:
     """Return the error to raise for a failed connection. It quotes the root cause, which drivers tend to hide."""
     while error.__cause__ is not None:
         error = error.__cause__
-    # asyncio replaces the usual words for a refused connection by "Connect call failed".
+    # For a refused connection, asyncio says only "Connect call failed", so use the system's message for the errno.
     reason = os.strerror(error.errno) if isinstance(error, ConnectionError) and error.errno else str(error)
     return OperationFailed(f"cannot connect to {server}: {reason or type(error).__name__}")
 
@@ -127,9 +127,9 @@ async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
 
 
 async def write_file(machine: Machine, path: str, text: str) -> None:
-    """Write a file so that it survives a power cut. Other files are not flushed, as that would hide losses."""
+    """Write and flush one file. Other files are not flushed, because that could hide lost writes."""
     if (await machine.run(["cmp", "-s", "-", path], stdin=text.encode())).returncode == 0:
-        return  # the file is unchanged, and on ext4 a flush would also make the server's new files durable
+        return  # skip an unchanged file, because on ext4 flushing it would also make the server's files durable
     await output_of(machine, "mkdir", "-p", str(PurePosixPath(path).parent))
     await output_of(machine, "dd", f"of={path}", "conv=fsync", stdin=text.encode())
 

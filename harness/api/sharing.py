@@ -1,7 +1,7 @@
 """A cache for values that the test runs of one `acked` command can share, such as an initialized database.
 
 Each run has its own process, so the values are stored as files in a private temporary directory that is removed
-when the command ends. A full disk is not an error, because each run can also compute the values itself.
+when the command ends. A failure to store a value is ignored, because each run can compute the value itself.
 """
 
 import contextlib

@@ -34,9 +34,9 @@ MOST_ADVANCED = "most-advanced"
 LEAST_ADVANCED = "least-advanced"
 """The fault target that selects the replica with the least data."""
 OPERATOR_WAITS = "the operator waits for"
-"""The start of the error message for the case that no replica is safe to promote."""
+"""The prefix of the error message that is used when no replica is safe to promote."""
 SUCCESSOR = "successor"
-"""The fault target that selects a replica which can safely replace a primary whose disk is intact."""
+"""The fault target that selects a replica that is safe to promote, provided that the primary's disk is intact."""
 
 STATUS_S = 3.0
 
@@ -46,7 +46,6 @@ class SystemConfig(Struct, frozen=True, kw_only=True):
 
     mode: Mode
     nodes: tuple[str, ...]
-    """The names of the machines, in order."""
     settings: Mapping[str, Any]
     """The scenario's settings. The adapter must reject unknown names."""
     seed: int
@@ -98,8 +97,8 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
 class Timeout(Struct, frozen=True):
     """A timeout after which the system may change its primary, or the replicas that must confirm a write.
 
-    If `unit_s` is given, `name` must be a setting, such as `parameters.timeout`, and `unit_s` is the unit of that
-    setting in seconds. Acked can then shorten the timeout.
+    Acked can shorten the timeout if `unit_s` is given. `name` must then be the name of a setting, such as
+    `parameters.timeout`, and `unit_s` is the unit of that setting in seconds.
     """
 
     name: str
@@ -131,12 +130,14 @@ class Client(Protocol):
     The client needs a coroutine method for each operation that the workload uses. A method returns a `Reply`, or
     raises OperationFailed for a definite failure. Any other exception leaves the outcome unknown.
 
-    - `append(key, element)` adds to a list, `add(key, element)` to a set, and `put(key, value)` sets a register.
-    - `get(key)` reads as an application would. It must fail on a node that cannot answer for the primary.
+    - `append(key, element)` appends to a list, `add(key, element)` adds to a set, and `put(key, value)` writes a
+      register.
+    - `get(key)` reads as an application would. It must fail on a node that cannot serve the primary's data.
     - `cas(key, old, new)` returns whether it changed the value.
     - `increment(key, by)` returns the new value.
-    - `txn([(f, key, value), ...])` runs the list as a transaction, and returns it with each `get`'s value set.
-    - `peek(keys)` returns this node's values, even if stale. If the client has `txn`, they must be one snapshot.
+    - `txn([(f, key, value), ...])` runs the list as a transaction, and returns it with the values read filled in.
+    - `peek(keys)` returns this node's values, even if they are stale. If the client implements `txn`, the values
+      must come from a single snapshot.
     - `get_within(key, max_lag_ms)` reads from this node, and fails if the node may lag by more than `max_lag_ms`.
     """
 
@@ -165,15 +166,15 @@ class System(Plugin):
     timeouts: tuple[Timeout, ...]
     """Every timeout after which the system may change its primary or its required replicas, or `()` if none.
 
-    Acked makes faults last longer than these timeouts. If you omit one, Acked cannot find losses that occur only
-    after it expires. List lease and election timeouts first.
+    Acked makes faults last longer than these timeouts. If you omit a timeout, Acked cannot find losses that occur
+    only after it expires. List lease and election timeouts first.
     """
 
     def __init__(self, config: SystemConfig) -> None:
         """Check that the system supports the mode, and store `self.config`.
 
         In a subclass, call this first. Then read `config.settings`, and raise SettingError if one is invalid. Open
-        files and sockets only in `setup`, because Acked also creates the adapter to check a recorded run.
+        files and sockets only in `setup`, because Acked also instantiates the adapter to analyze a recorded run.
         """
         if not (modes := tuple(getattr(self, "modes", ()))):
             raise UsageError(
@@ -225,8 +226,8 @@ class System(Plugin):
     async def form(self) -> None:
         """Form the cluster and create the clients' table. Called once, after the first `start` on every machine.
 
-        The servers may not be answering yet. Afterwards, Acked waits until every node has a role and has received
-        the first write.
+        The servers may not be answering yet. After this method returns, Acked waits until every node has a role
+        and has received an initial test write.
         """
 
     async def disconnect(self) -> None:
@@ -245,7 +246,8 @@ class System(Plugin):
 
         `current` is the node that answered the client's last operation, if any. `turn` is the client's number plus
         the number of its failed operations; use it to spread clients over the nodes. By default, a client keeps
-        its node until an operation fails or the node is no longer primary. It then moves to the newest primary.
+        its node until an operation fails or the node is no longer primary. The client then moves to the primary
+        with the highest epoch.
         """
         statuses = self._last_statuses
         if current in statuses and statuses[current].role is Role.PRIMARY:
@@ -261,8 +263,8 @@ class System(Plugin):
     # Operator actions
 
     pinned: Collection[str] = ()
-    """The nodes that the adapter must not fence or reconfigure, because the fault `pin-clients` is active on them.
-    A replaced primary among them keeps acting as primary."""
+    """The nodes to which the fault `pin-clients` currently pins clients. The adapter must not fence or reconfigure
+    them, so a pinned primary keeps acting as primary even after it has been replaced."""
 
     async def stop(self, node: str) -> None:
         """Ask a node's server to shut down, as its service unit would. Acked waits until its processes exit.
@@ -298,13 +300,16 @@ class System(Plugin):
         """Return how far the log of `one` is ahead of the log of `other`, or None if they may have diverged.
 
         Only the sign matters. Count every entry that a node would keep if it were promoted, even if the entry is
-        not applied yet. Either node may be the old primary. Raise NodeError if a node does not answer. Without
-        this method, Acked compares `NodeStatus.flushed`, and never promotes a node to end a run's final outage.
+        not applied yet. Either node may be the old primary. Raise NodeError if a node does not answer.
+
+        Without this method, Acked compares `NodeStatus.flushed`. It also does not promote a node if the cluster
+        has no primary at the end of the run.
         """
         raise NotImplementedError
 
     operations: Mapping[str, Collection[Effect]] = {}
-    """The methods that the fault `operate` may invoke, each with its effects. With `()`, no loss is permitted.
+    """Maps each method that the fault `operate` may invoke to its effects. A method without effects must not
+    cause any lost writes.
 
     Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
     mapping from each affected node to such a sentence. It raises OperationFailed if it certainly changed nothing.
@@ -327,7 +332,7 @@ class System(Plugin):
         return None
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return the settings that affect durability, or raise NodeError. Called for the initial primary."""
+        """Return the settings that affect durability, or raise NodeError. `node` is the initial primary."""
         return ()
 
     def log_files(self, machine: Machine) -> tuple[str, ...]:
@@ -335,8 +340,8 @@ class System(Plugin):
         return ()
 
     unsafe_settings: tuple[str, ...] | None = None
-    """The settings that can execute code, or None if all can. Set this on the class. A user must pass `--trust` to
-    check a recorded run that uses such a setting."""
+    """The settings that can execute code, or None if any setting might. Set this on the class. Checking a recorded
+    run that uses such a setting requires `--trust`."""
 
     # Additional evidence
 
@@ -357,9 +362,10 @@ class System(Plugin):
         raise NotImplementedError
 
     async def identity(self, node: str) -> str:
-        """Return a string that changes when another server takes over the endpoint. A restart must not change it.
+        """Return an id of the server behind a node's endpoint. It must change on failover, but not on restart.
 
-        Raise NodeError while no server accepts writes. Without this method, Acked skips `failover-command`.
+        Raise NodeError while no server accepts writes. Without this method, Acked skips the fault
+        `failover-command`.
         """
         raise NotImplementedError
 
@@ -369,7 +375,7 @@ class System(Plugin):
     """Additional fault scenarios for `acked verify`, by name. They cannot replace built-in scenarios."""
 
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()
-    """Modes that must lose writes in a given scenario, to show that its faults are strong enough."""
+    """Modes that must lose writes in a given scenario, which proves that its faults are strong enough."""
 
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
@@ -378,18 +384,19 @@ class System(Plugin):
     """The deliberate bugs that the setting `bug` can enable, to test that Acked finds them."""
 
     crash_settings: Mapping[str, Any] = {}
-    """Settings that make a short run allocate new disk space quickly, for the scenario with a full disk."""
+    """Settings for the full-disk scenario. They should make the server allocate new disk space quickly."""
 
     probe_settings: Mapping[str, Any] = {}
-    """Settings for the probe, a run that stalls flushes. They must raise any client timeout to ten seconds."""
+    """Settings for the probe, a run that stalls flushes to see which copies an acknowledgement waits for. They
+    must raise any client timeout to ten seconds."""
 
     simulated_program: str = ""
-    """The module that `start` runs, if the backend `sim` can simulate the system. Such a system must override
-    `route` or `routed_client`, because their defaults need status samples, which a simulation lacks."""
+    """The Python module that `start` runs, if the backend `sim` can simulate the system. Such a system must
+    override `route` or `routed_client`, because the defaults rely on status polling, which simulations omit."""
 
     @staticmethod
     def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
-        """Generate the settings and the workload of one fuzzing scenario. Without this, only the faults vary."""
+        """Generate a fuzzing scenario's settings and workload. Without this method, only the faults vary."""
         raise NotImplementedError
 
 
@@ -413,7 +420,10 @@ class ConfigurableSystem(System):
 
     @abstractmethod
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Like `System.settings`, plus those that Acked needs. Raise UsageError for an invalid configuration."""
+        """Return the settings that affect durability, and any others from which the adapter derives its contract.
+
+        Raise UsageError if the configuration is invalid.
+        """
 
     @abstractmethod
     def deployment(self) -> Deployment:
@@ -421,7 +431,10 @@ class ConfigurableSystem(System):
 
     @abstractmethod
     async def which_release(self, node: str) -> str:
-        """Say which server version rejected a file, and how to select another. Return "" if there is no server."""
+        """Describe the server version in use and how to select another, for the error about a rejected file.
+
+        Return "" if there is no server.
+        """
 
     @abstractmethod
     def risks(self) -> Iterable[Risk]:
@@ -439,7 +452,7 @@ async def set_up(system: System, cluster: Cluster) -> None:
 
 
 async def status_of(system: System, node: str) -> NodeStatus:
-    """Return a node's status within three seconds, or raise NodeError. `System.route` uses the latest results."""
+    """Return a node's status, and cache it for `System.route`. Raises NodeError on failure or after 3 seconds."""
     try:
         async with asyncio.timeout(STATUS_S):
             status = await system.status(node)
@@ -455,7 +468,7 @@ async def status_of(system: System, node: str) -> NodeStatus:
 
 
 async def database_pids(system: System, machine: Machine, *, kill: bool = False) -> Collection[int]:
-    """Return the ids of a machine's database processes, excluding any coordinator. `kill` also kills them."""
+    """Return the ids of a machine's database processes, excluding any coordinator. With `kill`, kill them too."""
     if (names := system.database_processes) and isinstance(machine, NamedProcesses):
         return {pid for name in names for pid in await machine.find_processes(name, kill=kill)}
     return await (machine.kill() if kill and isinstance(machine, Killable) else machine.alive())
@@ -483,11 +496,11 @@ async def find_unready(system: System) -> list[str]:
 
 
 def shortest_timeout_s(system: System) -> float:
-    """Return the system's shortest timeout, but at most ten seconds, because some timeouts may be unlisted."""
+    """Return the system's shortest timeout, capped at ten seconds in case the adapter omitted a shorter one."""
     return min([10.0, *(timeout.seconds for timeout in system.timeouts if timeout.seconds)])
 
 
 def primary_of(statuses: Mapping[str, NodeStatus]) -> str | None:
-    """Return the primary with the highest epoch. A fenced node may still claim to be the primary."""
+    """Return the primary with the highest epoch, since a replaced primary may still report that role."""
     primaries = [node for node, status in statuses.items() if status.role is Role.PRIMARY]
     return max(primaries, key=lambda node: statuses[node].epoch, default=None)

@@ -17,13 +17,14 @@ COUNTER = "counter-"
 """The prefix of counter keys. Their values are sums, not unique elements."""
 
 WAITS = 3
-"""A run waits for a successful write three times: at the start, after the last heal, and for full replication."""
+"""The number of times that a run retries a test write until it succeeds: at the start, after the last fault is
+healed, and while it waits for all replicas to catch up."""
 
 MOST_ATTEMPTS = 100
-"""The number of writes that the harness may attempt during one such wait."""
+"""The maximum number of writes that the harness attempts each time."""
 
 RESERVED = WAITS * MOST_ATTEMPTS
-"""The number of writes that the harness takes from the workload for these attempts, before the clients start."""
+"""The number of writes that the harness sets aside from the workload for these attempts."""
 
 
 class Workload(Plugin):
@@ -32,13 +33,13 @@ class Workload(Plugin):
     entry_point_group = "acked.workloads"
 
     operations: tuple[str, ...] = ()
-    """The operations that the workload calls. Acked rejects a system whose `client_class` lacks one of them."""
+    """The operations that the workload invokes. Acked rejects a system whose `client_class` lacks one of them."""
 
     least_clients: int = 0
     """The minimum number of clients, for a workload that assigns operations to particular clients."""
 
     needed_checker: str | None = None
-    """The name of a checker without which a run of this workload is inconclusive."""
+    """The name of a checker that this workload requires. If that checker does not run, the run is inconclusive."""
 
     checkers: tuple[str, ...] | None = None
     """The checkers to use, if the built-in checkers do not understand the workload's operations."""
@@ -71,7 +72,7 @@ class Workload(Plugin):
 def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple[Invocation, ...], Generator]:
     """Take `count` writes from a generator, and return them with the rest of the generator.
 
-    Reads in between are dropped. Raises UsageError if the generator yields no writes.
+    Any reads among those writes are discarded. Raises UsageError if the generator yields no writes.
     """
     generator = lift(generator)
     context = Context(now_ns=0, worker=0, process=0, busy=0)

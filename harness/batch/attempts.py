@@ -1,7 +1,7 @@
 """Executes a single run of a batch, within the run's time limit and the batch's remaining budget.
 
-Each run is a separate `acked run` process, so a crash or a hang does not affect other runs. A simulated run goes
-to a reusable worker process instead if its files need not be kept, or if the batch has remote workers.
+Normally each run is a separate `acked run` process, so a crash or a hang does not affect other runs. A simulated
+run uses a reusable worker process instead, unless its files must be kept and there are no remote workers.
 """
 
 import asyncio
@@ -53,7 +53,8 @@ def acked_run(scenario: Path, directory: Path) -> Sequence[str]:
 class Attempts:
     """Executes runs, without retrying them.
 
-    `hosts` are command-line options such as `--node`. If `remote` workers are given, they execute all simulations.
+    `hosts` holds the command-line options that name the user's hosts, such as `--node`. If `remote` workers are
+    given, they execute all simulations.
     """
 
     def __init__(
@@ -69,7 +70,11 @@ class Attempts:
         self._remote, self._workers = remote is not None, remote or LocalWorkers()
 
     async def make(self, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
-        """Execute a run. It is interrupted after `left_s`, and is an error if it reaches its own limit first."""
+        """Execute a run, and return its entry for the batch's journal.
+
+        `left_s` is the batch's remaining budget. A run that exceeds it is recorded as interrupted. A run that
+        exceeds its own time limit first is recorded as an error.
+        """
         scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
@@ -186,7 +191,7 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
 
 
 def _revise_reports(directory: Path, summary: RunSummary) -> None:
-    """Make a run's report inconclusive because the run was expected to lose writes but did not."""
+    """Rewrite the saved reports of a run that is inconclusive because an expected write loss did not occur."""
     result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))

@@ -38,7 +38,7 @@ LEAST_FREE_BYTES = 16 << 20
 
 
 def require_host(backends: Iterable[str], results: Path) -> None:
-    """Raise an AckedError that explains the fix, unless the backends can run here and write to `results`."""
+    """Check that the backends can run here and write to `results`. If not, raise an AckedError with advice."""
     for name in dict.fromkeys(backends):
         backend = plugins.make(Backend, name)
         backend.refuse_directory(results)
@@ -128,7 +128,7 @@ def _find_missing_servers(scenario: Scenario | None) -> str:
 
 
 class _MachineTrial:
-    """Checks subjects on one backend. The machines are started only once for each build of a system."""
+    """Checks scenarios and faults on one backend. It starts machines only once for each build of a system."""
 
     def __init__(self, name: str, directory: Path, *, start: bool) -> None:
         backend = plugins.make(Backend, name)
@@ -203,7 +203,7 @@ class _MachineTrial:
 
 
 def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
-    """Return the fuzzing options without the faults that their backend cannot inject on this host.
+    """Return the fuzzing options, minus any faults that the chosen backend cannot inject on this host.
 
     Raises UsageError if the backend or the system cannot run here, or if a fault in `named` cannot be injected.
     """

@@ -62,7 +62,7 @@ def lock(root: Path) -> Iterator[bool]:
 def new_record(
     command: str, scenarios: Sequence[Scenario], identity: object, *, budget_s: float | None, now: datetime
 ) -> BatchRecord:
-    """Return the record for a new batch. `identity` describes the planned runs, and must match on a resume."""
+    """Return the record for a new batch. `identity` describes the planned runs, and must not change on resume."""
     harness = metadata.version("acked") + (
         f" at {commit}" if (commit := run_directory.acked_commit()) else ""
     )
@@ -92,7 +92,7 @@ def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: s
         updated=new.updated,
         budget_s=new.budget_s,
         starts=old.starts + 1,
-        missing=max(old.missing, lost),  # a missing run may have had a violation that will not recur
+        missing=max(old.missing, lost),  # a lost run may have found a violation that a rerun would miss
     )
 
 
@@ -152,12 +152,12 @@ def add_run(directory: Path, run: JournalEntry) -> None:
 
 
 def shortest_file(test_case: str, key: str) -> Path:
-    """Return the relative path of the shrunk scenario for a finding. `key` identifies the finding's root cause."""
+    """Return the relative path of a shrunk scenario. `key` identifies the root cause that it reproduces."""
     return Path(SHORTEST, f"{test_case}-{hashlib.sha256(key.encode()).hexdigest()[:8]}.yaml")
 
 
 def shortest_run(test_case: str, key: str) -> Path:
-    """Return the directory for a run of a finding's shrunk scenario, relative to the batch's directory."""
+    """Return the directory for the sample run of a shrunk scenario, relative to the batch's directory."""
     return Path(SHORTEST, f"{shortest_file(test_case, key).stem}-run")
 
 
@@ -175,7 +175,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
-    """Count the distinct runs. Unplanned test cases are ignored, because they indicate a corrupted line."""
+    """Count the distinct runs. A run of an unplanned test case comes from a corrupted line, and is ignored."""
     planned = {test_case.name for test_case in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})

@@ -1,8 +1,9 @@
 """Computes the verdict, the test case results and the findings of a batch of runs.
 
-A *finding* groups the violations that have the same root cause, which is identified by a *key*. A *known* finding
-is one that the user has chosen to accept. A *gap* is a reason why the whole batch is inconclusive, such as a
-damaged journal. A *probe* is a scenario that measures which copies of a write an acknowledgment waits for.
+A *finding* is a group of violations with the same root cause. Its *key* is a string that identifies that cause. A
+*known* finding is one that the user has chosen to accept. A *gap* is a reason why the whole batch is inconclusive,
+such as a damaged journal of runs. A *probe* is a scenario that measures which copies of a write exist before the
+write is acknowledged.
 """
 
 from collections import defaultdict
@@ -46,13 +47,12 @@ from harness.text import brief, clock, plural
 from harness.verdict import Verdict, merge
 
 MOST_SEEDS = 10
-"""A finding lists at most this many seeds."""
 
 
 def conclude_batch(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
 ) -> BatchResult:
-    """Return the result of a batch. Its verdict is the worst test case's, and at best inconclusive after a gap."""
+    """Return the result of a batch. It has the worst verdict of its test cases, and cannot pass if it has gaps."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
     verdicts = [
@@ -91,7 +91,7 @@ def conclude_batch(
 def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
 ) -> TestCaseResult:
-    """Combine the runs of a test case into one result, with an example run whose files were kept, if possible."""
+    """Combine the runs of a test case into one result. As its example, prefer a run whose files were kept."""
     state = state_of(runs, known)
     if not runs:
         return TestCaseResult(
@@ -121,7 +121,7 @@ def conclude_test_case(
 
 
 def hide_known(run: JournalEntry, known: Sequence[KnownFinding]) -> RunSummary:
-    """Return the summary of a run. If it has other problems besides known findings, list only those problems."""
+    """Return the summary of a run. If the run has both known findings and other problems, omit the known ones."""
     summary, rest, verdict = run.summary, causes_except_known(run, known), state_of([run], known).verdict
     if verdict is Verdict.PASSED or len(rest) == len(summary.causes):
         return summary
@@ -151,7 +151,7 @@ def describe_finding(
 
 
 def describe_shortest(shortest: ShrunkScenario, directory: Path, home: str = "") -> Counterexample:
-    """Describe a shrunk scenario. `home` is the batch that contains it, as a path relative to `directory`."""
+    """Describe a shrunk scenario. `home` is the path of the batch that saved it, relative to `directory`."""
     run = home / batch_directory.shortest_run(shortest.test_case, shortest.key)
     return Counterexample(
         file=str(home / batch_directory.shortest_file(shortest.test_case, shortest.key)),
@@ -255,7 +255,7 @@ def save(result: BatchResult) -> str | None:
         *test_cases.values(),
         *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
     )
-    # A test case that misses its planted bug is unsuccessful even though its runs passed. Skip such runs.
+    # A test case also fails if Acked misses a deliberately planted bug. Its runs passed, so they are not copied.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
     wanted = (directory / TEST_CASES / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]

@@ -34,7 +34,7 @@ WORDS = "store on n2 exited with status 65: wrong checksum (logs/n2/store.log)"
         (UnexpectedExit(node="n1", process="x", at_ns=0, status=-40), "x on n1 was killed by signal 40"),
         (
             UnexpectedExit(node="n1", process=MACHINE, at_ns=0, status=-9, last_line="OSError"),
-            "the machine n1 is gone, with all that ran on it: OSError",
+            "the machine n1 crashed, and all its processes ended: OSError",
         ),
     ],
 )

@@ -114,7 +114,7 @@ async def lost_machine(cluster: LocalCluster, unexpected_exits: list[UnexpectedE
     assert [unexpected_exit.process for unexpected_exit in unexpected_exits] == [MACHINE], (
         "its processes are no news of their own"
     )
-    assert unexpected_exits[0].description == "the machine n1 is gone, with all that ran on it"
+    assert unexpected_exits[0].description == "the machine n1 crashed, and all its processes ended"
     await raises_node_error(n1.run(["true"]), "n1 is gone: its PID 1 exited")
     await raises_node_error(n1.start("store", ["true"]), "n1 is gone: its PID 1 exited")
     assert not await n1.kill()

@@ -14,7 +14,7 @@ class MissingError(AckedError):
 
 
 class NodeError(AckedError):
-    """A machine or the system on it failed. The message names the node and the location of its log."""
+    """A node's machine or database server failed. The message names the node and the location of its log."""
 
 
 class DirectoryError(AckedError):
@@ -55,7 +55,7 @@ class DoesNotExist(OperationFailed):
 class SettingError(ValueError):
     """A setting is unknown or has an invalid value. The scenario parser adds the file and the line.
 
-    `allowed` lists the valid names if the name is wrong, and the valid values otherwise.
+    `allowed` lists the valid setting names if the setting is unknown, and its valid values otherwise.
     """
 
     def __init__(self, field: str, message: str, allowed: tuple[str, ...] = ()) -> None:

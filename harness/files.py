@@ -1,12 +1,12 @@
 """Writes files atomically, tracks which files Acked created, and manages temporary directories.
 
-Each directory of results has a manifest, `acked-files.txt`, which lists the files that Acked created there, so
-that the cleanup of old results deletes no user's file. A file is listed before it is created, in case the run is
-killed. The first line is the directory's name. If the user copies or renames the directory, that line no longer
-matches, and Acked leaves the directory alone.
+Each results directory has a manifest, `acked-files.txt`, which lists the files that Acked created there. Cleanup
+deletes only those files, never the user's. A file is listed before it is created, so that a crash cannot leave it
+unlisted. The manifest's first line is the directory's name. If the user copies or renames the directory, that line
+no longer matches, and Acked leaves the directory alone.
 
-A `Scratch` is a temporary directory that is locked while its process lives. Each new `Scratch` removes the
-unlocked ones next to it, which killed processes left behind.
+A `Scratch` is a temporary directory that is locked while its process lives. Creating one also removes any unlocked
+`Scratch` directories in the same parent directory, because killed processes left them behind.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ _FULL = {errno.ENOSPC, errno.EDQUOT}
 
 @contextlib.contextmanager
 def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
-    """Convert an OSError from writing under `path` to a one-line error that ends with `fix`.
+    """Convert an OSError from writing under `path` to a one-line error that ends with the advice in `fix`.
 
     Raises DirectoryError if the disk is full, and UsageError for any other problem.
     """
@@ -41,18 +41,18 @@ def explain_write_errors(path: Path, fix: str = "") -> Iterator[None]:
 
 
 def write(path: Path, data: bytes) -> None:
-    """Replace a file atomically, and add a new file to the manifest. Raises DirectoryError or UsageError."""
+    """Write a file atomically. If it is new, list it in the manifest. Raises DirectoryError or UsageError."""
     with explain_write_errors(path):
         part = path.with_name(f".{path.name}.part")
         try:
             claim(path)
-            part.unlink(missing_ok=True)  # in an untrusted directory it may be a symbolic link
+            part.unlink(missing_ok=True)  # do not write through a symbolic link that someone else put here
             part.write_bytes(data)
             part.replace(path)
         except OSError as error:
             with contextlib.suppress(OSError):
                 part.unlink()
-            error.filename = path  # the user does not know the temporary name
+            error.filename = path  # report the final name rather than the temporary one
             raise
 
 
@@ -69,7 +69,7 @@ _recording: set[Path] = set()  # the directories whose manifests this process ma
 
 
 def begin(directory: Path) -> None:
-    """Start the manifest of a directory that Acked created, and record new files in it. Raises OSError."""
+    """Create a directory's manifest, in which this process will list the files it creates. Raises OSError."""
     directory = directory.resolve()
     _recording.add(directory)
     manifest = directory / FILE
@@ -82,7 +82,7 @@ def begin(directory: Path) -> None:
 
 
 def resume(path: Path) -> None:
-    """Record new files in the existing manifest that covers the directory `path`, if there is one."""
+    """If an existing manifest covers the directory `path`, make this process list its new files there."""
     path = path.resolve()
     for directory in (path, *path.parents):
         if _read(directory) and path in Manifest(directory):
@@ -130,7 +130,7 @@ class Manifest:
         return [each for each, own in self._walk(path) if not own]
 
     def remove(self, path: Path) -> None:
-        """Remove what Acked created at or below `path`, but keep directories with other files. Raises OSError."""
+        """Remove the files and then the empty directories that Acked created in `path`. Raises OSError."""
         for each in [each for each, own in self._walk(path) if own]:
             with contextlib.suppress(FileNotFoundError):
                 if not each.is_dir() or each.is_symlink():
@@ -139,7 +139,7 @@ class Manifest:
                     each.rmdir()
 
     def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
-        """Yield each path and whether Acked created it. Manifests come last, so they outlast a partial removal."""
+        """Yield each path and whether Acked created it. Manifests come last, so that a removal can be resumed."""
         if not own and path not in self:
             yield path, False
             return
@@ -181,7 +181,7 @@ class Scratch:
         remove_abandoned(home)
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
         self._lock = hold(self.path)
-        _marker(self.path).touch()  # after the lock, so that no other process sees the directory as abandoned
+        _marker(self.path).touch()  # lock first, because a marked but unlocked directory counts as abandoned
 
     def __enter__(self) -> Path:
         return self.path
@@ -200,7 +200,7 @@ def temporary_directory() -> str:
     try:
         return tempfile.gettempdir()
     except FileNotFoundError as error:
-        raise MissingError("no temporary directory can be written: name one with TMPDIR") from error
+        raise MissingError("no temporary directory is writable; set TMPDIR to one that is") from error
 
 
 def in_memory() -> str | None:
@@ -226,7 +226,7 @@ def remove_abandoned(home: Path) -> None:
 
 
 def hold(directory: Path) -> int:
-    """Lock a directory until the returned descriptor is closed, in this process and in all its forks."""
+    """Take a shared lock on a directory, until this process and its forks close the returned descriptor."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     with contextlib.suppress(OSError):
         fcntl.flock(descriptor, fcntl.LOCK_SH)
@@ -235,7 +235,7 @@ def hold(directory: Path) -> int:
 
 @contextlib.contextmanager
 def lock_if_unused(directory: Path) -> Iterator[bool]:
-    """Yield whether a directory is unused. If it is, no other process can lock it until the context exits."""
+    """Try to lock a directory exclusively for the duration of the block, and yield whether that succeeded."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         try:

@@ -1,7 +1,7 @@
 """Checks and adjusts the resource limits and the environment of this process. Child processes inherit the changes.
 
-The kernel enforces the memory limit (RLIMIT_DATA), so it also covers numpy. An allocation beyond the limit raises
-MemoryError, which lets the analysis of a large history give up instead of exhausting the host's memory.
+The memory limit is RLIMIT_DATA, which the kernel enforces even for native code such as numpy. An allocation beyond
+it raises MemoryError, which lets the analysis of a large history give up instead of exhausting the host's memory.
 """
 
 import contextlib
@@ -21,7 +21,10 @@ _HIDDEN = [Path("/", directory) for directory in ("run", "dev/shm", "proc")]
 
 
 def adapt() -> None:
-    """Raise the open-file limit, clear the umask's owner bits, and unset TMPDIR if local nodes cannot see it."""
+    """Raise the open-file limit, and make the umask allow the owner full access to new files.
+
+    Also unset TMPDIR if it is below a directory such as /run, which local nodes replace with private mounts.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
     os.umask(os.umask(0o077) & 0o077)
@@ -51,7 +54,7 @@ def find_clash() -> str | None:
     for name in ("nodes", "checkers", "faults"):
         spec = importlib.util.find_spec(name)
         if spec and spec.origin and os.path.realpath(f"{spec.origin}/../..") != home:
-            fix = "rename it, or keep its directory off Python's path"
+            fix = "rename it, or remove its directory from Python's import path"
             return f"{spec.origin.removesuffix('/__init__.py')!r} shadows Acked's package {name}: {fix}"
     return None
 
@@ -61,7 +64,7 @@ MB = 1_000_000
 
 @contextlib.contextmanager
 def limit(limit_mb: int) -> Iterator[None]:
-    """Limit the memory of this process. Each child that starts meanwhile inherits the same limit."""
+    """Limit the memory of this process during the block. Children started in the block inherit the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
     limits = [limit_mb * MB, *(each for each in (soft, hard) if each != resource.RLIM_INFINITY)]
     resource.setrlimit(resource.RLIMIT_DATA, (min(limits), hard))

@@ -1,6 +1,6 @@
 """Builds the shell commands that error messages suggest, such as the command that installs a missing package.
 
-Acked's environment is often not on the PATH, especially under sudo, so the commands use full paths where needed.
+Acked's virtual environment is often not on the PATH, especially under sudo, so commands may use full paths.
 """
 
 import importlib.util
@@ -17,9 +17,9 @@ from harness import interpreter
 
 
 def pip_command(*modules: str, package: str = "acked") -> str:
-    """Return the command that installs the optional dependencies of `package` that provide `modules`, or "".
+    """Return the command that installs `modules`, or "" if no optional dependency of `package` provides them.
 
-    A dependency is assumed to provide a module if its name contains the module's name, as `nats-py` does `nats`.
+    Dependencies are matched by name. For example, `nats-py` is assumed to provide the module `nats`.
     """
     optional = (
         line.partition(";")[0].strip() for line in metadata.requires(package) or () if "extra" in line
@@ -38,7 +38,7 @@ def pip_install(*arguments: str) -> str:
 
 
 def acked_command(*arguments: str) -> str:
-    """Return the command that runs this installation of Acked, with `sudo` if this process was started so."""
+    """Return the command that runs this installation of Acked. It includes `sudo` if Acked runs under sudo."""
     program = str(Path(sysconfig.get_path("scripts"), "acked"))
     if shutil.which("acked") == program or not Path(program).exists():
         program = "acked"

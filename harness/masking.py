@@ -4,9 +4,9 @@ Secrets are replaced by `***` in everything that users may share, such as report
 context, such as a setting named `masterauth` or the password field of a URL. A `Mask` also collects the secrets
 from a scenario and from the environment, and masks them in any context, for example in a server's log.
 
-Drivers run in Acked's own process, and many of them read environment variables. For example, libpq takes
-`synchronous_commit` from PGOPTIONS, and HTTP libraries use `http_proxy`. No list of such variables would be
-complete, so `withhold` removes all variables during a run, except the few that Acked itself needs.
+Drivers run in Acked's own process, where environment variables could change what is tested. For example, libpq
+takes `synchronous_commit` from PGOPTIONS, and HTTP libraries use `http_proxy`. Such variables are too many to
+list, so `withhold` removes all variables during a run, except the few that Acked itself needs.
 """
 
 import contextlib
@@ -61,8 +61,8 @@ _PLACES = {
     ),
     "curl|etcdctl": (rf"\b(?:curl|etcdctl){_LATER}(?:-u|--user)[ \0=][^\s\0:]+:(?P<value>[^\s\0]+)",),
 }
-"""Patterns that locate a secret in a line. For speed, they are tried only on lines that match their dictionary
-key. An argv is matched as one line, with a NUL before each argument."""
+"""Patterns that locate a secret in a line. For speed, each group is tried only on lines that match its dictionary
+key. A list of command-line arguments is matched as one line, with a NUL before each argument."""
 
 _SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
 _METHODS = ("trust", "peer", "md5", "scram-sha-256", "simple", "required", "optional")
@@ -71,7 +71,7 @@ _COMMON = re.compile(r".{0,5}|[A-Za-z][a-z]{5,11}|\d{6,9}")
 
 
 class Mask:
-    """Masks secrets that are recognizable by their context, and every occurrence of the secrets in `sources`."""
+    """Masks secrets by their context. Secrets found in `sources`, such as a scenario, are masked everywhere."""
 
     def __init__(self, *sources: object) -> None:
         self._sources = sources
@@ -85,14 +85,17 @@ class Mask:
         return _compiled(rf"({_NAME}\b[ :=]*).+").sub(rf"\1{MASKED}", self.text(line))
 
     def exact(self, text: str) -> str:
-        """Mask only the known secrets that cannot be mistaken for ordinary text. JSON remains valid."""
+        """Mask only the collected secrets that cannot be mistaken for ordinary words. JSON text stays valid."""
         for secret in self._known:
             if secret in text and not _COMMON.fullmatch(secret):
                 text = text.replace(secret, MASKED)
         return text
 
     def record(self, record: T) -> T:
-        """Mask settings, an argv, or a record of them. Known secrets that are ordinary words need a context."""
+        """Return a masked copy of settings, command-line arguments, or a struct that contains them.
+
+        A secret that is an ordinary word, such as `postgres`, is masked only where its context marks it as secret.
+        """
         return cast(T, _in_record(record, "", _hide, self.exact))
 
     def _common(self, text: str) -> str:
@@ -134,7 +137,7 @@ def _secrets_in(record: object) -> list[str]:
 
 
 def _spellings(secret: str) -> Iterator[str]:
-    """Yield the escaped forms of a secret. If the secret is a command, also yield its distinctive words."""
+    """Yield a secret and its escaped forms. If it has several words, as a command does, yield the unusual ones."""
     yield from (secret, unquote(secret), quote(secret, safe="", errors="replace"), repr(secret)[1:-1])
     yield from (json.dumps(secret)[1:-1], secret.replace("'", "''"))
     words = map(_unquoted, secret.split())
@@ -145,14 +148,13 @@ def _is_secret(name: str, value: str) -> bool:
     name, value = name.lower(), _unquoted(value).rstrip(").,")
     count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
     method = value in _METHODS and name.endswith(("auth", "token"))
-    origin = (
-        ".left_out." in name
-    )  # the values in `Configuration.left_out` are only file names and line numbers
+    # The values in `Configuration.left_out` are only file names and line numbers.
+    origin = ".left_out." in name
     return not (count or method or origin or _SWITCH.fullmatch(value))
 
 
 def _in_record(value: Any, name: str, hide: Callable[[str], str], known: Callable[[str], str]) -> Any:
-    """Return a copy of the value called `name`, with `hide` applied to each secret and `known` to other text."""
+    """Return a copy of `value`, with `hide` applied to each secret and `known` applied to all other text."""
     if isinstance(value, Struct):
         return replace(value, **_in_record(asdict(value), "", hide, known))
     if isinstance(value, Mapping):
@@ -212,5 +214,5 @@ def withhold() -> Iterator[None]:
 
 
 def read_original() -> Mapping[str, str]:
-    """Return the environment including withheld variables, for the user's own programs such as an SSH proxy."""
+    """Return the environment with the withheld variables restored. The user's own programs are run with it."""
     return {**_withheld, **os.environ}

@@ -1,4 +1,4 @@
-"""Steps that several commands share: opening a results directory, catching signals, and reporting a result."""
+"""Helpers that several commands share: opening a results directory, catching signals, and reporting a result."""
 
 import sys
 import traceback
@@ -44,7 +44,7 @@ def record_end(directory: Path) -> None:
 
 
 def provision(needs: Iterable[tuple[str, int]]) -> None:
-    """Create the machines that a command's runs share. `needs` gives each run's backend and number of nodes.
+    """Create the machines that a command's runs share. `needs` has a (backend, node count) pair for each run.
 
     The machines are removed when the command ends, even after an error. Raises an AckedError if creation fails.
     """
@@ -54,7 +54,7 @@ def provision(needs: Iterable[tuple[str, int]]) -> None:
 
 
 def open_run(path: Path, *, trust: bool) -> Recording:
-    """Open the directory that the user named. Without `trust`, refuse a run whose scenario loads code."""
+    """Open a recorded run. Unless `trust` is true, raise UsageError if checking it would execute custom code."""
     run = Recording(run_directory.find(path))
     if not trust and (run.directory / run_directory.SCENARIO_FILE).is_file():
         run.refuse_code()
@@ -69,14 +69,14 @@ def catch_signals() -> Interrupts:
 
 
 def try_saving(save: Callable[[], object]) -> str | None:
-    """Call `save`. If it fails, print and return the error message, so that the verdict still gets printed."""
+    """Call `save` to write reports. Print and return any error instead of raising it, so the command continues."""
     try:
         save()
     except AckedError as error:
         message = f"no report: {error}"
     except Exception as error:
         click.echo(traceback.format_exc(), err=True, nl=False)
-        message = f"no report, because of a defect of the harness: {type(error).__name__}: {error}"
+        message = f"no report was written, because of a bug in Acked: {type(error).__name__}: {error}"
     else:
         return None
     say(f"acked: {message}", err=True)

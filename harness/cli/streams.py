@@ -1,7 +1,7 @@
 """Replaces standard output and error with streams that tolerate write errors and escape control characters.
 
-`acked run … | head` closes standard output early, and so does a closed terminal. Python would then print a
-traceback and exit with status 1, which Acked uses for the verdict *failed*. These streams discard the output.
+Writes to standard output fail after the terminal is closed, or after `head` exits in `acked run … | head`. Python
+would then exit with status 1, which Acked uses for the verdict *failed*. These streams discard the output instead.
 """
 
 import errno
@@ -43,14 +43,16 @@ class TolerantStream(io.FileIO):
             else:
                 if written is not None:
                     return written
-                select.select([], [self], [])  # another process made the descriptor non-blocking
+                select.select(
+                    [], [self], []
+                )  # wait, because another process made the descriptor non-blocking
         return memoryview(data).nbytes
 
 
 class EscapingTextStream:
     """A text stream that escapes every invisible character except the line feed.
 
-    Only colors and the live progress need control characters, so `Display` writes those directly to `inner`.
+    Colors and the progress display need control characters, so they are written directly to the stream `inner`.
     """
 
     def __init__(self, inner: TextIO) -> None:
@@ -70,7 +72,7 @@ def install() -> TolerantStream:
     for fd in (0, 1, 2):
         try:
             os.fstat(fd)
-        except OSError:  # Reopen a closed descriptor, or the next file to be opened would receive the output.
+        except OSError:  # It is closed. Fill it, or a file opened later would get this number and our output.
             os.open(os.devnull, os.O_RDWR)
     output = TolerantStream(1)
     sys.stdout, sys.stderr = _text(output, sys.stdout), _text(TolerantStream(2), sys.stderr)
@@ -78,7 +80,7 @@ def install() -> TolerantStream:
 
 
 def finish(code: int, output: TolerantStream) -> int:
-    """Flush the output and return the exit code. The codes 0 and 2 become 3 if writing the output failed."""
+    """Flush the output and return `code`. If writing failed, PASSED and INCONCLUSIVE become the code ERROR."""
     sys.stdout.flush()
     if output.failure is None:
         return code

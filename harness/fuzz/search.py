@@ -2,8 +2,9 @@
 
 Coverage is a set of *features*, which are strings that describe the cluster states that a run reached.
 
-The seeds run in rounds of a fixed size. To be independent of the workers' timing, round N uses only the coverage
-from rounds up to N - 2. Round N - 1 is excluded so that the workers need not wait for its slowest run.
+Each seed generates one scenario, and the seeds run in parallel in rounds of a fixed size. The scenarios of round N
+depend only on the coverage from rounds up to N - 2, so the search is the same whichever worker finishes first.
+Round N - 1 is excluded so that round N can start without waiting for it.
 """
 
 import re
@@ -27,7 +28,7 @@ from harness.verdict import Verdict
 
 
 class CoverageGroup(Struct, frozen=True, kw_only=True):
-    """The number of features of one kind, and the newest feature with the seed that first showed it."""
+    """The number of features of one kind. `newest` is the last one discovered, and `seed` discovered it."""
 
     kind: str
     features: int
@@ -36,7 +37,7 @@ class CoverageGroup(Struct, frozen=True, kw_only=True):
 
 
 class FuzzResult(BatchResult, frozen=True, kw_only=True):
-    """The result of fuzzing from the seed `first` on. `verdicts` has the number of seeds with each verdict."""
+    """The result of fuzzing. `first` is the first seed, and `verdicts` counts the seeds with each verdict."""
 
     first: int
     verdicts: Mapping[Verdict, int]
@@ -47,8 +48,8 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
 class Fuzzing:
     """Supplies the runs for `limit` seeds, starting at `first`. If `limit` is None, it runs until time is up.
 
-    If the user named `modes`, each mode is a test case and needs a conclusive run. Otherwise all seeds form one
-    test case.
+    If the user selected replication `modes`, each mode is reported as a separate test case, which needs at least
+    one conclusive run to pass. Otherwise all seeds form one test case.
     """
 
     def __init__(
@@ -68,7 +69,7 @@ class Fuzzing:
         return self._search.take(planned, entry)
 
     def conclude(self, batch: Batch) -> FuzzResult:
-        """Return the result. Inconclusive seeds count only if no seed of their test case was conclusive."""
+        """Return the result. A test case is inconclusive only if none of its seeds was conclusive."""
         runs = by_test_case(batch.runs)
         test_cases = [
             conclusion.conclude_test_case(name, runs[name], group="search")
@@ -80,18 +81,19 @@ class Fuzzing:
         verdicts = Counter(run.summary.verdict for run in batch.runs)
         counts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(verdicts.items()))
         findings = f"{plural(len(result.findings), 'finding')} in " if result.findings else ""
-        headline = f"{findings}{plural(len(batch.runs), 'seed')} from {self._search.first} on"
+        headline = f"{findings}{plural(len(batch.runs), 'seed')} starting at {self._search.first}"
         coverage = _groups(self._search.coverage)
         result = replace(
             result,
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
-            confidence={},  # discarded runs do not record their caveats, so a bound would be overstated
+            # Omit the statistical bound on write loss. Runs whose files were discarded lack the data for it.
+            confidence={},
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
                 Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
                 Section(
                     f"Coverage: {plural(len(self._search.coverage), 'feature')}",
-                    columns=("kind", "features", "newest in seed", "newest"),
+                    columns=("kind", "features", "seed of newest", "newest"),
                     rows=tuple(
                         (each.kind, str(each.features), str(each.seed), each.newest) for each in coverage
                     ),
@@ -113,7 +115,7 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
     for run in (each for each in runs if each.summary.verdict is verdict):
         summary = run.summary
         key = next((cause.key for cause in summary.causes if cause.verdict is verdict), "")
-        if "/" not in key:  # such a key names only the checker, so group by the headline instead
+        if "/" not in key:  # the key names a checker but no specific cause, so group by the headline instead
             key = re.sub(r"\d+", "", summary.headline)
         groups.setdefault(((summary.lost or 0) <= (summary.permitted or 0), key), []).append(run)
     for (harmless, _), group in sorted(groups.items(), key=lambda each: (each[0][0], -len(each[1]))):
@@ -122,7 +124,6 @@ def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
 
 
 def _groups(coverage: Mapping[str, int]) -> tuple[CoverageGroup, ...]:
-    """Group features by the first words of their text. `coverage` must be in the order of discovery."""
     newest: dict[str, tuple[str, int]] = {}
     counts: Counter[str] = Counter()
     for feature, seed in coverage.items():
@@ -169,7 +170,7 @@ class Search:
         self._parents: list[Scenario] = []
 
     def next(self) -> PlannedRun | None:
-        """Return the next run, or None if the limit is reached or a required earlier round is unfinished."""
+        """Return the next run, or None if the limit is reached or the round before last is still running."""
         index = self._handed
         if self._limit is not None and index >= self._limit:
             return None

@@ -1,6 +1,6 @@
 """Exports a history as Jepsen's operation maps, one per line, in EDN or JSON.
 
-Operations are translated to the maps that Knossos, Elle and elle-cli expect:
+Acked's operations (left) are translated to the forms that Knossos, Elle and elle-cli expect (right):
 
     put k v                  :write [k v]
     get k                    :read [k nil], which returns [k v]
@@ -45,7 +45,7 @@ def export(history: History, path: Path, target: str) -> None:
 
 
 def _jepsen_maps(history: History) -> Iterator[Mapping[str, Any]]:
-    """Yield the calls and returns in time order. Ties are ordered by id, which keeps each process sequential."""
+    """Yield the invocations and completions in time order. Ids break ties, so each client stays sequential."""
     events = [(op.call_ns, op.id, _CALL, op) for op in history]
     events += [(op.return_ns, op.id, _RETURN, op) for op in history if op.return_ns is not None]
     for index, (time_ns, _, kind, operation) in enumerate(sorted(events)):
@@ -61,12 +61,12 @@ _NAME = re.compile(r"[\w.*+!?$%&=<>/-]+", re.ASCII)
 
 
 def invocation(operation: Operation) -> dict[str, Any]:
-    """Return the map of an operation's call, without index and time."""
+    """Return the Jepsen map for an operation's invocation, without `index` and `time`."""
     return _map(operation, "invoke", _call_value(operation))
 
 
 def completion(operation: Operation) -> dict[str, Any]:
-    """Return the map of an operation's return."""
+    """Return the Jepsen map for an operation's completion, without `index` and `time`."""
     ok = operation.outcome is Outcome.OK
     refused = ok and operation.f == "cas" and _is_keyed(operation) and operation.value is not True
     kind = "fail" if refused else str(operation.outcome)

@@ -1,6 +1,6 @@
 """The history of a run: every operation that a client invoked, with its times and its outcome.
 
-All times are monotonic nanoseconds since the run's `Origin`. The UTC time of the origin is only for display.
+Times are nanoseconds on a monotonic clock, counted from a moment at the start of the run, called the `Origin`.
 """
 
 import datetime
@@ -31,9 +31,9 @@ class Outcome(enum.StrEnum):
 
 
 class Invocation(Struct, frozen=True, kw_only=True):
-    """A generator's request that a client call its method `f` with `args`.
+    """A request from the workload's generator to call the client method `f` with `args`.
 
-    `node` routes the call to one node. With None the client chooses, usually the primary.
+    `node` is the node to send the call to. If it is None, the client chooses a node, usually the primary.
     """
 
     f: str
@@ -102,14 +102,14 @@ HOST_TIME = HostTime()
 
 
 class Origin(Struct, frozen=True, kw_only=True):
-    """The moment from which a run's times count: as UTC (ISO 8601), and as monotonic time in ns."""
+    """Time zero of a run, given both in UTC (ISO 8601, for display) and as a reading of the monotonic clock."""
 
     utc: str
     monotonic_ns: int
 
     @classmethod
     def now(cls, source: Time = HOST_TIME) -> "Origin":
-        """Return the start of the current millisecond, so that `utc` needs no rounding."""
+        """Return an origin at the start of the current millisecond, which `utc` can represent exactly."""
         # The process may be preempted between reading the two clocks, so use the fastest of three attempts.
         readings = [(source.monotonic_ns(), source.utc(), source.monotonic_ns()) for _ in range(3)]
         monotonic_ns, utc, _ = min(readings, key=lambda reading: reading[2] - reading[0])
@@ -120,7 +120,7 @@ class Origin(Struct, frozen=True, kw_only=True):
 
     @property
     def unix_ms(self) -> int | None:
-        """The origin in milliseconds since 1970, or None for a simulation. Simulations begin in the year 2000."""
+        """The origin as Unix time in milliseconds. None for a simulated run, whose clock starts in 2000."""
         try:
             moment = datetime.datetime.fromisoformat(self.utc)
         except ValueError:
@@ -144,19 +144,19 @@ class Clock:
 
 
 OUTCOMES: tuple[Outcome, ...] = (Outcome.OK, Outcome.FAIL, Outcome.INFO)
-"""The outcome for each of the integer codes OK, FAIL and INFO, which numpy arrays use."""
+"""Maps the integer codes OK, FAIL and INFO to outcomes. The codes are used in numpy arrays."""
 
 OK, FAIL, INFO = range(3)
 
 
 class History(Struct, frozen=True, kw_only=True, dict=True):
-    """The operations of a run. All checkers share the records, so they must not change arguments or results."""
+    """The operations of a run. All checkers share these objects, and must not modify their arguments or values."""
 
     operations: Sequence[Operation]
-    """In the order of their returns, followed by the operations that never returned."""
+    """The operations that returned, ordered by return time, followed by those that never returned."""
     origin: Origin | None = None
     truncated: bool = False
-    """True if the file ended in the middle of a line, which was left out."""
+    """True if the history file ended with an incomplete line, which was ignored."""
 
     @staticmethod
     def of(
@@ -188,7 +188,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [op for op in self if op.f in names and op.outcome is Outcome.OK]
 
     def others(self, *names: str) -> Mapping[str, int]:
-        """Count the operations that did not fail, by name, leaving out the given names."""
+        """Count the OK and INFO operations by name, except those that have one of these names."""
         return Counter(op.f for op in self if op.f not in names and op.outcome is not Outcome.FAIL)
 
     def with_ids(self, ids: Iterable[int]) -> list[Operation]:
@@ -197,7 +197,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [self.operations[row] for row in sorted(rows)]
 
     def until(self, time_ns: int) -> "History":
-        """Return the operations invoked before `time_ns`. Those that succeeded only at or after it become INFO."""
+        """Return the operations invoked before `time_ns`. An OK operation still pending then becomes INFO."""
 
         def as_known_then(op: Operation) -> Operation:
             late = op.outcome is Outcome.OK and op.return_ns is not None and op.return_ns >= time_ns
@@ -211,5 +211,5 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
 
 
 def without_positions(history: History) -> History:
-    """Return the history without epochs and offsets. The `degraded` flags are kept."""
+    """Return the history without log positions (epochs and offsets)."""
     return replace(history, operations=[replace(op, epoch=None, offset=None) for op in history])

@@ -18,8 +18,8 @@ from harness.masking import Mask
 def read_recorded(path: Path) -> History:
     """Read the history of a run, and mask the secrets in its error messages.
 
-    A killed harness can leave the last line incomplete, so such a line is left out. Raises DamagedError, with
-    file and line, if the file is missing or has any other damage.
+    A killed harness can leave the last line incomplete, so such a line is ignored. Raises DamagedError if the file
+    is missing or has any other damage.
     """
     try:
         with path.open("rb") as file:

@@ -26,7 +26,7 @@ FLUSH_S = 0.05
 """How long a line may wait in memory."""
 
 MOST_PENDING = 50_000
-"""When this many lines of a file are waiting, `append` writes them itself instead of leaving them to `Spool`."""
+"""When this many lines are waiting for one file, `LineFile.append` blocks and writes them itself."""
 
 
 class LineFile:
@@ -50,7 +50,7 @@ class LineFile:
         """Raise DirectoryError if an earlier write failed."""
         if self._error is not None:
             reason = self._error.strerror or self._error
-            raise DirectoryError(f"{self.path}: {reason}; what was recorded before stays readable")
+            raise DirectoryError(f"{self.path}: {reason}; the data recorded so far is still readable")
 
     def drain(self) -> None:
         """Write the pending lines. If that fails, the next `append` or `check` raises."""
@@ -171,9 +171,9 @@ def read_header(first: bytes, path: str) -> Header:
 class Line(
     Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"call_ns": "call", "return_ns": "return"}
 ):
-    """A call, or the outcome of the call with the same id. Times are nanoseconds since the origin.
+    """The call or the return of an operation. Both have the same `id`. Times are nanoseconds since the run began.
 
-    A call has `process`, `f` and `call_ns`. An outcome has `return_ns` and `outcome`, and its `node` is the node
+    A call has `process`, `f` and `call_ns`. A return has `return_ns` and `outcome`, and its `node` is the node
     that answered.
     """
 

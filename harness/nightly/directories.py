@@ -18,14 +18,14 @@ from harness.nightly.plan import NightlyPlan
 RESUME_WITHIN = timedelta(hours=12)
 """Without `--name`, an unfinished nightly run is resumed only if it was active this recently.
 
-Otherwise, the remainder of yesterday's budget would take the place of today's complete nightly run.
+Otherwise, today's nightly run would resume yesterday's, and get only the rest of yesterday's time budget.
 """
 
 
 def nightly_runs_in(root: Path) -> list[Path]:
-    """Return the directories in `root` that have the readable record of a nightly run, oldest first.
+    """Return the directories of the nightly runs in `root`, oldest first. Unreadable ones are omitted.
 
-    The link `latest` is ignored by name, because tools such as `scp -r` turn it into a real directory.
+    `latest` is normally a symbolic link. It is skipped even if a tool such as `scp -r` made it a real directory.
     """
     found = [
         (record.started, directory)
@@ -39,7 +39,7 @@ def nightly_runs_in(root: Path) -> list[Path]:
 
 
 def unreadable_in(root: Path) -> list[Path]:
-    """Return the records in `root` that are damaged. Their nightly runs are neither compared nor deleted."""
+    """Return the damaged progress files below `root`. Their nightly runs are never compared or deleted."""
     return [
         path
         for path in sorted(root.glob(f"*/{PROGRESS_FILE}"))
@@ -79,7 +79,7 @@ def open_nightly_run(
 
 
 def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
-    """Delete a nightly run of the plan if it is too old and not in use. The user's own files are kept."""
+    """Delete a nightly run if it belongs to `plan`, has expired and is not in use. The user's files are kept."""
     record = batch_directory.record_in(directory)
     if (
         not record
@@ -92,7 +92,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
             return
         for path in list(directory.glob(f"{TEST_CASES}/*")):
             retention.discard(manifest, path if path.is_dir() else path.with_suffix(""))
-        # Delete the progress file and the list of files last. They are needed to resume an interrupted deletion.
+        # Delete the progress file and the manifest last. They are needed to resume an interrupted deletion.
         for path in sorted(
             directory.iterdir(), key=lambda path: (path.name == files.FILE, path.name == PROGRESS_FILE)
         ):
@@ -103,7 +103,7 @@ def remove_if_old(directory: Path, plan: NightlyPlan, now: datetime) -> None:
 
 
 def _make_room(directory: Path) -> BatchRecord | None:
-    """Create the directory if needed, and return its existing record. Raises UsageError for foreign contents."""
+    """Create the directory if needed, and return its record, if any. Raises UsageError if it holds other data."""
     record = batch_directory.record_in(directory)
     of_nightly_run = record is not None and record.command == NIGHTLY
     filled = any(path.name != files.FILE for path in directory.glob("[!.]*"))
@@ -125,6 +125,6 @@ def _unfinished(root: Path, new: BatchRecord) -> str | None:
 
 
 def _new_name(root: Path, now: datetime) -> str:
-    """Return an unused name. It includes the time of day, because seeds derive from it and must not repeat."""
+    """Return an unused name. It includes the time of day, because seeds are derived from it and must vary."""
     names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
     return next(name for name in names if not (root / name).exists())

@@ -1,7 +1,7 @@
 """Accumulates the history of nightly runs: the open findings, and the latest state of each test case.
 
 A *finding* is a violation, identified by a *key* that names its root cause. It stays *open* until a later nightly
-run repeats the failing seed without that violation. A *known* finding is one that the user has chosen to accept.
+run reruns the seed that showed it, and it does not recur. A *known* finding is one that the user has accepted.
 """
 
 import itertools
@@ -29,7 +29,7 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     """A finding that is still open in one test case."""
 
     seed: int
-    """A seed that showed the finding. A seed that lost writes is preferred."""
+    """A seed that showed the finding. If any such seed lost writes, it is one of those."""
     loses: bool
     since: str
     """The name of the nightly run that first showed the finding."""
@@ -45,22 +45,22 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
     nightly_runs: tuple[str, ...] = ()
     harness: str = ""
     planned: dict[str, str] = {}
-    """The system of each test case."""
+    """The system under test, for each test case in the plan."""
     known: tuple[KnownFinding, ...] = ()
     damaged: tuple[str, ...] = ()
     repeated: dict[str, set[int]] = {}
-    """The seeds that had a conclusive run, except for seeds that were newly generated for that nightly run."""
+    """The seeds that were rerun with a conclusive result. Seeds that ran for the first time are excluded."""
     tested_at: dict[str, float] = {}
     states: dict[str, TestCaseState] = {}
     builds: dict[str, str] = {}
     lost: dict[str, bool] = {}
-    """The test cases that have ever lost writes. The value is true if the mode permitted all of the losses."""
+    """The test cases that have ever lost writes. The value is true if their guarantees permitted every loss."""
     measured: dict[tuple[str, str], int] = {}
-    """How many copies an acknowledgment waited for in the latest measurement, by test case and kind of copy."""
+    """How many copies of a write had to exist before it was acknowledged, by test case and kind of copy."""
     open: dict[tuple[str, str], OpenFinding] = {}
     """The open findings, by test case and key."""
     shortest: tuple[tuple[str, ShrunkScenario], ...] = ()
-    """The shrunk scenarios of the open findings, each with the name of the nightly run that saved it."""
+    """The minimized scenarios that reproduce the open findings, each with the nightly run that saved it."""
 
     def then(self, nightly_run: "NightlyHistory") -> "NightlyHistory":
         """Return this history extended by one more nightly run."""
@@ -70,7 +70,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         for at, each in nightly_run.open.items():
             if at not in found or each.loses > found[at].loses:
                 found[at] = replace(each, since=self.open.get(at, each).since)
-        # Drop the shrunk scenario of a closed finding. If the finding returns, a different bug may be the cause.
+        # Drop the scenarios of closed findings. If such a finding returns, a different bug may be the cause.
         wanted = {(nightly_run.planned.get(test_case), key) for test_case, key in found}
         shortest: dict[tuple[str, str], tuple[str, ShrunkScenario]] = {}
         for home, new in self.shortest + nightly_run.shortest:
@@ -102,7 +102,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         }
 
     def may_wait(self, test_case: str) -> bool:
-        """Return whether a test case may be left out: it has no open finding and no problem in its last result."""
+        """Return whether a test case may skip a night: it has no open finding, and its last result was fine."""
         wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
         return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
 
@@ -145,12 +145,12 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
 
 
 def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
-    """Yield the new seeds of a test case. They derive from the nightly run's name, so they do not repeat."""
+    """Yield fresh seeds for a test case. They depend on the name of the nightly run, so they vary by night."""
     return (seed_of(number, f"{nightly_run}/{test_case}") % 2**31 for number in itertools.count())
 
 
 def lost_in(run: JournalEntry) -> int:
-    """Return the number of writes lost in a run and its retry. Losses from a planted bug do not count."""
+    """Return the number of writes lost in a run and its retry, or 0 if the run has a deliberately planted bug."""
     first = run.summary.first_try
     return 0 if run.expects_violation else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
 

@@ -1,7 +1,7 @@
-"""Caches summaries of earlier nightly runs, so that their journals need not be read again at every start.
+"""Caches a summary of each earlier nightly run, so that `acked nightly` need not reread all old results.
 
-The cache is one file in the results directory, with an entry for each nightly run. Every entry can be rebuilt from
-the journals. A nightly run is read again if it has changed, or if its entry is missing or the cache is damaged.
+The cache is one file in the results directory. If an entry is missing, damaged or out of date, it is rebuilt from
+the files of its nightly run.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ FILE = ".earlier.msgpack.z"
 
 
 class _Entry(Struct, frozen=True, kw_only=True):
-    """The cached data of a nightly run: its history, its column of the history page, and its prunable runs."""
+    """One nightly run's results, its column on the HTML history page, and its runs that are still on disk."""
 
     history: NightlyHistory
     column: NightlyRunColumn
@@ -38,7 +38,10 @@ class _Entry(Struct, frozen=True, kw_only=True):
 def recall_and_prune(
     nightly_runs: Sequence[Path], plan: NightlyPlan, now: datetime
 ) -> tuple[NightlyHistory, Pruner]:
-    """Prune the `nightly_runs`, whose parent must be locked. Return the history before the last, and a pruner."""
+    """Delete expired results. Return the combined history of the earlier nightly runs, and the `Pruner` used.
+
+    `nightly_runs` lists the earlier directories, then the current one. The caller must have locked their parent.
+    """
     *before, current = nightly_runs
     root, earlier, entries = current.parent, NightlyHistory(), {}
     cached = _load(root / FILE)
@@ -54,13 +57,13 @@ def recall_and_prune(
     if plan.made((nightly_run := batch_directory.read(current)).record):
         pruner.add_batch(nightly_run)
     pruner.prune(now)
-    with contextlib.suppress(AckedError):  # on a full disk, the next start reads the nightly runs again
+    with contextlib.suppress(AckedError):  # if the disk is full, the next nightly run rebuilds the cache
         files.write(root / FILE, zlib.compress(msgspec.msgpack.encode(entries), 1))
     return earlier, pruner
 
 
 def recall_all(root: Path, plan: NightlyPlan) -> Iterator[tuple[Path, NightlyHistory, NightlyRunColumn]]:
-    """Yield the directory, the history and the column of each nightly run in `root`, oldest first."""
+    """Yield the directory, results and history-page column of each nightly run in `root`, oldest first."""
     cached, earlier = _load(root / FILE), NightlyHistory()
     for directory in directories.nightly_runs_in(root):
         if entry := cached.get(_stamp(directory, plan)):
@@ -89,7 +92,7 @@ def _read(directory: Path, plan: NightlyPlan, earlier: NightlyHistory) -> _Entry
 
 
 def _stamp(nightly_run: Path, plan: NightlyPlan) -> str:
-    """Return a cache key that changes when a nightly run progresses or one of its records changes size.
+    """Return a cache key that changes when the nightly run's progress or the size of a result file changes.
 
     It ignores modification times, so restoring the directory from a backup does not invalidate the cache.
     """

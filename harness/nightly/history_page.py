@@ -1,7 +1,7 @@
 """Writes the history page, which has a row for each test case and a column for each nightly run.
 
-The page is `index.html` in the results directory. It links only to reports, because the other files of a run
-can contain secrets and must not be published with it.
+The page is `index.html` in the results directory. It links only to HTML reports, because a run's other files can
+contain secrets and must not be published.
 """
 
 import os
@@ -42,7 +42,7 @@ class CaseResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class NightlyRunColumn(Struct, frozen=True, kw_only=True):
-    """The results of one nightly run, with its test cases by name."""
+    """The results of one nightly run. `cases` is keyed by the name of the test case."""
 
     started: datetime
     verdict: Verdict
@@ -51,7 +51,7 @@ class NightlyRunColumn(Struct, frozen=True, kw_only=True):
 
 
 class _NightlyRun(NamedTuple):
-    """A nightly run on the page. `unresolved` has the findings that had not yet been shown to be fixed."""
+    """A nightly run on the page. `unresolved` has the violations not yet fixed or accepted when it ended."""
 
     directory: Path
     history: NightlyHistory
@@ -62,7 +62,10 @@ class _NightlyRun(NamedTuple):
 
 
 class _Regression(NamedTuple):
-    """When a test case began to fail. `may_be_older` is true if `last_good` ran none of the seeds that failed."""
+    """When a test case began to fail.
+
+    `may_be_older` is true if `last_good` ran none of the failing seeds, so the bug may already have existed then.
+    """
 
     last_good: _NightlyRun | None
     first_bad: _NightlyRun
@@ -107,10 +110,10 @@ def write(
     *,
     link_runs: bool,
 ) -> None:
-    """Write the page for the `recalled` nightly runs, oldest first. Raises UsageError or DirectoryError.
+    """Write the page. `recalled` lists the nightly runs, oldest first. Raises UsageError or DirectoryError.
 
-    Each result links to the report of one of its runs. If `link_runs` is false or those reports have been deleted,
-    the result links to the report of the whole nightly run.
+    Each table cell links to the report of one run of its test case. If `link_runs` is false or those reports have
+    been deleted, the cell links to the report of the whole nightly run.
     """
     nightly_runs = list(_nightly_runs(recalled, link_runs=link_runs))[::-1]
     if not nightly_runs:
@@ -155,8 +158,8 @@ def _link(nightly_run: Path, *below: str) -> str | None:
 def _regression(name: str, nightly_runs: Sequence[_NightlyRun]) -> _Regression | None:
     """Return when a test case began to fail, or None if it is not failing. The `nightly_runs` come newest first.
 
-    A nightly run is bad if the test case failed in it, or showed a violation that is still unresolved today. It is
-    good if the test case passed and had no unresolved violation. Any other nightly run is skipped.
+    A nightly run is bad if the test case failed or showed a violation that is still unresolved today. A nightly
+    run is good if the test case passed and had no unresolved violation. Any other nightly run is skipped.
     """
     current = {finding for finding in nightly_runs[0].unresolved if finding[0] == name}
     if not current:

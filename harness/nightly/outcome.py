@@ -1,4 +1,4 @@
-"""Computes the result of a nightly run: its verdict, its findings, and the changes since the previous one.
+"""Computes the result of a nightly run: its verdict, its findings, and what changed since the last nightly run.
 
 A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
 has chosen to accept. A *gap* is a reason why the whole nightly run is inconclusive.
@@ -43,7 +43,7 @@ class TestCaseOutcome(TestCaseResult, frozen=True, kw_only=True):
     last_run: datetime | None = None
     """When the test case last ran, whether in this nightly run or an earlier one."""
     missed_seeds: tuple[int, ...] = ()
-    """The seeds that should run every night but did not. It is empty for a test case with a planted bug."""
+    """The seeds that should run every night but did not. Empty for a test case with a deliberately planted bug."""
     build: str
     """The name, version and commit of the system that was tested."""
 
@@ -67,7 +67,7 @@ class KnownOutcome(KnownFinding, frozen=True, kw_only=True):
 
 
 class NightlyChange(Struct, frozen=True):
-    """A difference from earlier nightly runs. `subject` is a finding's key, a test case, a system, or "acked"."""
+    """A change since earlier nightly runs. `subject` is a finding's key, a test case, a system, or "acked"."""
 
     kind: Literal[
         "new finding",
@@ -102,12 +102,12 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 
     @property
     def tally(self) -> str:
-        """The totals as a phrase. It gives no confidence bound, because the test cases cover different systems."""
+        """The totals as a phrase. They mix different systems, so no statistical bound is derived from them."""
         return f"{self.lost:,} of {self.writes:,} writes lost over {plural(self.failovers, 'failover')}"
 
 
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
-    """Return the result of a nightly run, compared with the history `before` it."""
+    """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
     after = before.then(history_of(nightly_run))
     runs = by_test_case(nightly_run.runs)
     test_cases = [
@@ -118,7 +118,10 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     gaps = (
         *_not_repeated(test_cases, after),
         *_untested_systems(nightly_run, test_cases),
-        *(f"the last nightly run may have had a failing seed: {each}" for each in before.damaged),
+        *(
+            f"the last nightly run is damaged, so a failing seed may be missing: {each}"
+            for each in before.damaged
+        ),
     )
     findings = sorted(_findings(nightly_run, after), key=lambda each: (each.known is not None, -each.runs))
     sure = {
@@ -173,7 +176,7 @@ def _test_case(
 
 
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
-    """Mark a test case as waiting if it did not run because it takes turns with other test cases that did."""
+    """Mark a test case as WAITING if it runs in rotation with others and it was not its turn."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
     turning = {
         test_case.rotation for test_case in test_cases if test_case.runs and test_case.state not in unmade
@@ -188,11 +191,11 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
 
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
-    """Yield a gap for each test case that passed without repeating a seed that failed previously."""
+    """Yield a gap for each test case that passed, but did not rerun a seed that failed on an earlier night."""
     passing = {test_case.name for test_case in test_cases if test_case.state.verdict is Verdict.PASSED}
     for (test_case, key), each in after.unresolved().items():
         if test_case in passing:
-            yield f"seed {each.seed} of {test_case} had shown {key}, and did not run again"
+            yield f"seed {each.seed} of {test_case} failed earlier with {key}, and was not rerun"
 
 
 def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
@@ -222,9 +225,11 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
         )
         notes = [f"It has been open since the nightly run {since}."]
         if entry:
-            notes.append(f"It is known as {entry.issue}: {entry.reason}")
+            notes.append(f"It is listed as the known finding {entry.issue}: {entry.reason}")
         elif finding.lost:
-            notes.append("A known finding permits lost writes only if it has `loses: true`.")
+            notes.append(
+                "This finding lost writes. To accept it as a known finding, its entry needs `loses: true`."
+            )
         yield NightlyFinding(**asdict(replace(finding, notes=tuple(notes))), since=since, known=entry)
 
 
@@ -253,7 +258,7 @@ def _first_losses(
     for test_case, runs in by_test_case(nightly_run.runs).items():
         if after.lost.get(test_case) != before.lost.get(test_case):
             lost = plural(sum(map(lost_in, runs)), "acknowledged write")
-            first = "beyond what the contract permits " if test_case in before.lost else ""
+            first = "that its guarantees should have protected " if test_case in before.lost else ""
             yield NightlyChange(
                 "first loss", test_case, f"{test_case} lost writes {first}for the first time: {lost}."
             )
@@ -268,7 +273,7 @@ def _changes(
     for each in findings:
         if new := [test_case for test_case in each.test_cases if (test_case, each.key) not in before.open]:
             where = new[0] if len(new) == 1 else plural(len(new), "test case")
-            where += f", but known as {each.known.issue}" if each.known else ""
+            where += f", but listed as the known finding {each.known.issue}" if each.known else ""
             yield NightlyChange("new finding", each.key, f"New in {where}: {each.title} ({each.key}).")
     still_open = {key for test_case, key in after.open if test_case in after.planned}
     for key in sorted({key for _, key in before.open.keys() - after.open.keys()} - still_open):

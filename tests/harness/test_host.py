@@ -31,7 +31,7 @@ def test_an_adapter_that_the_machines_cannot_see_is_refused() -> None:
 def test_without_a_temporary_directory_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", None)
     monkeypatch.setattr(tempfile, "_candidate_tempdir_list", lambda: ["/proc"])
-    with pytest.raises(MissingError, match="name one with TMPDIR"):
+    with pytest.raises(MissingError, match="set TMPDIR to one that is"):
         Scratch()
 
 

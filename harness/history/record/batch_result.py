@@ -1,7 +1,7 @@
 """The records in `batch.json`, the result of a command that performs many runs (a batch).
 
-`--json` prints this result, and all reports of a batch are generated from it. A command that needs more fields
-subclasses `BatchResult` and `TestCaseResult`. A finding is a problem that a checker reported.
+`--json` prints this result, and all reports of a batch are generated from it. A *test case* is a group of runs
+that is reported as one result. A *finding* is a problem that a checker reported. A *mode* is a replication mode.
 """
 
 import enum
@@ -76,7 +76,7 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     """The number of runs whose own state equals `state`."""
     seconds: float = 0.0
     example: RunSummary | None = None
-    """One of those runs. Findings that the user has marked as known are omitted if the run also has others."""
+    """A run whose state equals `state`. If it has new findings, those that the user has accepted are omitted."""
 
 
 class Counterexample(Struct, frozen=True, kw_only=True):
@@ -90,16 +90,16 @@ class Counterexample(Struct, frozen=True, kw_only=True):
     """Whether shrinking ran to completion."""
     repeated: int = 0
     repeats: int = 0
-    """Real runs are not deterministic, so the scenario was rerun `repeats` times. It failed `repeated` times."""
+    """How often the scenario was rerun on real servers. `repeated` of those reruns reproduced the finding."""
     run: str | None = None
     """The directory of one run of the scenario."""
 
 
 class BatchFinding(Struct, frozen=True, kw_only=True):
-    """All violations in a batch that have the same cause, identified by `key`, and the same system.
+    """All violations in a batch that one system showed for one root cause. `key` identifies that cause.
 
-    `runs` counts the runs with this finding, `seeds` lists the first few of their seeds, and `example` is one of
-    them. `lost` is the total of lost writes in the runs in which this finding caused a loss.
+    `runs` counts the runs with this finding, `example` is one of those runs, and `seeds` lists the first few of
+    their seeds. `lost` is the total of lost writes in the runs in which this finding caused a loss.
     """
 
     key: str
@@ -128,9 +128,9 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
     """Summarizes which modes lose acknowledged writes in which fault scenarios."""
 
     modes: Mapping[str, str] = {}
-    """The result of each mode, as the rest of a sentence that begins with the mode's name."""
+    """For each mode, a phrase that states its result. It forms a sentence when appended to the mode's name."""
     fault_scenarios: Mapping[str, tuple[str, str]]
-    """For each scenario's name: what happens in the scenario, and the question that it answers."""
+    """For each scenario's name: a description of the scenario, and the question that the scenario tests."""
     groups: Mapping[str, tuple[str, ...]] = {}
     """The names of the scenarios under each heading, such as "maintenance"."""
 
@@ -141,10 +141,10 @@ class LossesByMode(Struct, frozen=True, kw_only=True):
 
 
 class ProbeAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a probe, a run that measures which copies the system waits for. `title` names the mode.
+    """The result of a probe: a run that measures which copies of a write must exist before it is acknowledged.
 
-    If the scenario `replicas-down` also ran, `without_replicas` says whether the primary stopped waiting for its
-    replicas, and `gave_up_s` says after how many seconds.
+    `title` names the mode. If the scenario `replicas-down` also ran, `without_replicas` says whether the primary
+    stopped waiting for its unavailable replicas, and `gave_up_s` is the number of seconds until it did.
     """
 
     title: str
@@ -155,10 +155,10 @@ class ProbeAnswer(Struct, frozen=True, kw_only=True):
 
 
 class LossCause(Struct, frozen=True, kw_only=True):
-    """One cause of a loss in a user's configuration."""
+    """One reason why a user's configuration lost writes."""
 
     setting: str
-    """The name, value and origin of the responsible setting. May be empty."""
+    """The name and value of the responsible setting, and where it was set. May be empty."""
     effect: str
     log: str
     """A node's name, followed by a line from its log. May be empty."""
@@ -168,7 +168,10 @@ class LossCause(Struct, frozen=True, kw_only=True):
 
 
 class Explanation(Struct, frozen=True, kw_only=True):
-    """What went wrong in one fault scenario, and why. `trial` is the result of a rerun with all fixes, if any."""
+    """What went wrong in one fault scenario, and why.
+
+    If the scenario was rerun with the suggested settings, `trial` describes the result.
+    """
 
     fault_scenario: str
     what: str
@@ -182,7 +185,7 @@ class Explanation(Struct, frozen=True, kw_only=True):
 
 
 class Snippet(Struct, frozen=True):
-    """A configuration file with the fix, saved with the report. Its comments explain how to apply it."""
+    """A configuration file with suggested settings. Comments in the file explain how to apply them."""
 
     file: Annotated[str, Meta(pattern=r"^fix(-all)?\.[a-z]+$")]
     text: str
@@ -195,11 +198,11 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     guarantee: str
     failover_by: str
     explanations: tuple[Explanation, ...]
-    """Lost writes come first, then missing copies, then all other problems."""
+    """Scenarios that lost writes come first, then those that stored too few copies, then all others."""
     snippet: Snippet | None
     """The settings that prevent the losses seen in these runs."""
     full_snippet: Snippet | None = None
-    """The settings that also remove the other risks, if there are any."""
+    """Like `snippet`, but it also corrects risky settings that caused no loss in these runs."""
     not_tested: tuple[str, ...]
     settings: tuple[ServerSetting, ...]
     left_out: tuple[str, ...]
@@ -226,7 +229,7 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     gaps: tuple[str, ...]
     """The reasons why the batch is incomplete, such as an interruption. A batch with a gap cannot pass."""
     damaged: bool
-    """A record could not be read or written, so a violation may have been missed."""
+    """True if a result file could not be read or written, so a violation may have been missed."""
     warnings: tuple[str, ...]
     confidence: Mapping[str, Confidence] = {}
     probes: tuple[ProbeAnswer, ...] = ()

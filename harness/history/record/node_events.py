@@ -1,13 +1,13 @@
 """Records the node events of a run, and reads them back with their times converted to the harness's clock.
 
-A node event is a line in which a node reports a change to its log or its role. Each line of a node's standard
-output is written to `evidence/<node>.jsonl` with its arrival time. The files are not on the machines, so wiping a
-disk destroys no evidence. After the run, the system's adapter parses the lines. If any file reaches its size
-limit, the run is checked without node events, because a missing event could change the verdict.
+A node event is a line of standard output in which a node reports a change to its log or its role. The harness
+stores each line with its arrival time in the run's directory, as `evidence/<node>.jsonl`, where wiping a node's
+disk cannot destroy it. After the run, the system's adapter parses the lines. If any file reaches its size limit,
+the run is checked without node events, because a missing event could change the verdict.
 
-Each `ClockSample` bounds the offset between a machine's clock and the harness's clock at one moment. Clocks drift,
-so the bound widens with the distance from the sample, and the conversion uses the sample with the narrowest bound.
-A reboot resets the machine's clock, so each boot is aligned separately.
+Each `ClockSample` measures the offset between a machine's clock and the harness's clock, with an error bound.
+Clocks drift, so the error grows with the time between the sample and an event. Each event's time is converted with
+the sample that gives the smallest error. A reboot resets the machine's clock, so each boot uses its own samples.
 """
 
 from bisect import bisect_left, bisect_right
@@ -39,10 +39,10 @@ NEAR = 0.8
 
 
 class NodeOutputLine(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One line of a node's output, which arrived at `recv` nanoseconds since the origin.
+    """One line of a node's output. `recv` is its arrival time, in nanoseconds since the start of the run.
 
-    `exact` means that the line arrived without delay, so `recv` replaces the node's own time. A record with `cut`
-    marks the point at which the file reached its size limit.
+    If `exact` is true, the line arrived without delay, and `recv` is used instead of the node's own timestamp.
+    If `cut` is true, this is not a line but a marker that the file reached its size limit.
     """
 
     recv: Int64
@@ -57,12 +57,13 @@ class RecordedEvents(NamedTuple):
     events: tuple[NodeEvent, ...] = ()
     """The events in time order. Empty unless `complete` is true."""
     clock_error_ns: int = 0
-    """The maximum error between the clocks of two nodes."""
+    """The maximum error when the converted times of two nodes are compared."""
     complete: bool = False
     """False if the system reports no events, or if a file reached its size limit."""
     cut_ns: int | None = None
-    """When the first file reached its size limit. `before_cut` contains the events before that time."""
+    """The earliest time at which a file reached its size limit, or None."""
     before_cut: tuple[NodeEvent, ...] = ()
+    """The events before `cut_ns`."""
 
 
 class EvidenceRecorder:
@@ -130,15 +131,15 @@ class EvidenceRecorder:
         after = self._sizes[node] = before + size
         if after > limit:
             self._warn(
-                f"the evidence of {node} ends at its limit of {self._limit_mb} MB (log_limit_mb): "
+                f"the node events of {node} have reached their limit of {self._limit_mb} MB (log_limit_mb), so "
                 "the whole run is checked without node events"
             )
         elif before < NEAR * limit <= after:
-            self._warn(f"the evidence of {node} has reached {NEAR:.0%} of its limit of {self._limit_mb} MB")
+            self._warn(f"the node events of {node} have reached {NEAR:.0%} of the {self._limit_mb} MB limit")
         return after <= limit
 
     def take_clock(self, node: str, sample: ClockSample) -> None:
-        """Record a clock sample. The first sample of a node creates the file."""
+        """Record a clock sample of a node."""
         if self._spool is None:
             return
         try:
@@ -202,7 +203,7 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Reco
 DRIFT_PPM = 600
 """The maximum difference in speed between two clocks. NTP slews by up to 500 ppm, and quartz drifts by 50."""
 _NEAREST = 8
-"""The number of samples to consider on each side of a reading. Samples come once a second."""
+"""How many samples before and after an event are considered for converting its time. There is one per second."""
 
 
 class Alignment:
@@ -214,10 +215,10 @@ class Alignment:
         self._shown_ns = [sample.at_ns + sample.ahead_ns for sample in self._samples]
 
     def of(self, shown_ns: int) -> tuple[int, int]:
-        """Return the harness's time at which the machine's clock showed `shown_ns`, and its error. O(log n).
+        """Return the harness's time at which the machine's clock showed `shown_ns`, and an error bound.
 
-        Adjacent samples disagree if the machine was suspended or its clock was changed between them. The error of
-        a reading in that interval is the full difference between their offsets.
+        The offset jumps if the machine is suspended or its clock is set. If `shown_ns` lies between the samples
+        before and after such a jump, the error bound is at least the size of the jump.
         """
         index = bisect_left(self._shown_ns, shown_ns)
         near = range(max(0, index - _NEAREST), min(len(self._samples), index + _NEAREST))
@@ -230,7 +231,7 @@ class Alignment:
         return self._samples[at].error_ns + _drift_ns(abs(shown_ns - self._shown_ns[at]))
 
     def _contradiction(self, index: int) -> int:
-        """Return the difference between two adjacent samples if drift cannot explain it, and otherwise 0."""
+        """Return the change of offset from sample `index - 1` to `index`, or 0 if drift can explain it."""
         before, after = self._samples[index - 1], self._samples[index]
         differ_ns = abs(after.ahead_ns - before.ahead_ns)
         allowed_ns = before.error_ns + after.error_ns + _drift_ns(after.at_ns - before.at_ns)

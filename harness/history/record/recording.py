@@ -33,8 +33,8 @@ from harness.scenario.scenario import FaultStep, Scenario, files_named
 class Recording:
     """The directory of one run. Each part is loaded or built on first use, and then cached.
 
-    The arguments after `directory` are optional, and save loading those parts again. Accessing a part raises
-    DamagedError if its file is damaged, and UsageError or PluginError if its plugin cannot be created.
+    A caller that already has the scenario, system or workload can pass it in. Accessing a part raises DamagedError
+    if its file is damaged, and UsageError or PluginError if it needs a plugin that cannot be loaded.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class Recording:
 
     @cached_property
     def mask(self) -> Mask:
-        """The `Mask` that hides secrets, including those in the scenario if the scenario can be read."""
+        """A `Mask` that hides secrets in text. It also knows the scenario's secrets, if that file is readable."""
         try:
             return Mask(self.scenario)
         except (UsageError, DamagedError):
@@ -99,7 +99,7 @@ class Recording:
 
     @property
     def steps(self) -> list[FaultStep]:
-        """The scenario's fault steps that the backend did not skip. A step's index is the id of its injection."""
+        """The scenario's fault steps, except skipped ones. The index in this list is the step's injection id."""
         left_out = self.state.left_out if self.state else {}
         return [step for number, step in enumerate(self.scenario.faults) if number not in left_out]
 
@@ -126,10 +126,12 @@ class Recording:
         return tuple(sample for _, sample in json_lines.read(path, StatusSample)) if path.exists() else ()
 
     def refuse_code(self) -> None:
-        """Raise UsageError if checking the run would execute code from files that the recording names."""
+        """Raise UsageError if checking the run would execute custom code, such as a checker in a `.py` file."""
         checkers = (name for name in self.state.installed if ".py" in name) if self.state else ()
         if files := (*files_named(self.scenario), *checkers):
-            raise UsageError(f"{self.directory}: names code that runs only with --trust: {', '.join(files)}")
+            raise UsageError(
+                f"{self.directory}: refers to code that runs only with --trust: {', '.join(files)}"
+            )
 
     @contextlib.contextmanager
     def explain_setting_errors(self) -> Iterator[None]:
@@ -149,7 +151,8 @@ def check_command(directory: Path, scenario: Scenario | None) -> str:
 class InjectionLog:
     """Stores the latest state of each injection, in memory and on disk.
 
-    `record` never raises, because a full disk must not prevent a heal. The first write error is stored in `error`.
+    `record` never raises, so that a fault is still healed when the disk is full. The first write error is stored
+    in `error`.
     """
 
     def __init__(self, file: LineFile, observer: Observer, mask: Mask) -> None:
@@ -183,6 +186,6 @@ class InjectionLog:
 
 
 def read_injections(path: Path) -> tuple[Injection, ...]:
-    """Return the injections ordered by id. Raises DamagedError for any damage but an incomplete last line."""
+    """Return the injections by id. An incomplete last line is ignored, and other damage raises DamagedError."""
     newest = {injection.id: injection for _, injection in json_lines.read(path, Injection)}
     return tuple(newest[id_] for id_ in sorted(newest))

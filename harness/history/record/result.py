@@ -1,4 +1,7 @@
-"""The records in `results.json`: the verdict of one run, its statistics, and its findings grouped by cause."""
+"""The records in `results.json`: the verdict of one run, its statistics, and its findings grouped by cause.
+
+A *check* is the result of one checker, and a *finding* is a problem that the checker reported.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated
@@ -20,14 +23,14 @@ Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
-    """A group of findings that have the same cause. If the verdict is `passed`, it is a permitted loss."""
+    """A group of findings with the same cause. The verdict `passed` marks a loss that the guarantees permit."""
 
     verdict: Verdict
     checker: str
     clause: str = ""
     key: str
-    """Identifies the cause as "checker/violated rule/kinds of explanation steps". The last two are optional. The
-    key does not depend on seeds, node names or times, so it can group the findings of different runs."""
+    """Identifies the cause, so that findings of different runs can be grouped. It has up to three parts, joined by
+    slashes: the checker, the violated rule, and the kinds of the explanation steps in `steps`."""
     title: str
     """What went wrong."""
     sentence: str = ""
@@ -36,7 +39,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
     consequences: tuple[str, ...] = ()
     """What followed from the cause, such as "194 reads had seen the lost writes"."""
     findings: tuple[tuple[int, int], ...] = ()
-    """The findings in this group, each as the index of its check and its index within that check."""
+    """The findings in this group, each as (index in `RunResult.checks`, index in that check's findings)."""
     injections: tuple[int, ...] = ()
     """The ids of the relevant injections, the most important first."""
     operation: int | None = None
@@ -45,7 +48,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
     lost_write: int | None = None
-    """The id of one lost write. It differs from `operation` if `steps` describes a write that survived."""
+    """The id of one lost write. It differs from `operation` if the explanation is about a write that survived."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
 
@@ -56,7 +59,7 @@ def first_cause_title(verdict: Verdict, causes: Iterable[RootCause]) -> str:
 
 
 def format_ids(ids: Iterable[int]) -> str:
-    """Format ids as ranges, such as "4-9,11". Negative ids stand for a key's initial value, and are omitted."""
+    """Format ids as ranges, such as "4-9,11". Negative ids denote initial values, not writes, and are omitted."""
     found = {each for each in ids if each >= 0}
     firsts = sorted(each for each in found if each - 1 not in found)
     lasts = sorted(each for each in found if each + 1 not in found)
@@ -83,14 +86,14 @@ class Rpo(Struct, frozen=True, kw_only=True):
 
 
 class Latency(Struct, frozen=True, kw_only=True):
-    """Time from call to acknowledgement of writes, in seconds; None if too few were acknowledged."""
+    """The time from invocation to acknowledgement of writes, in seconds. None if too few were acknowledged."""
 
     p50: float | None = None
     p99: float | None = None
 
 
 class InjectionStatistics(Struct, frozen=True, kw_only=True):
-    """Statistics of the writes that clients invoked during a fault injection that the scenario has named.
+    """Statistics of the writes invoked during one fault injection. Only injections with a name have statistics.
 
     A write counts as `acknowledged` only if its answer also arrived during the injection.
     """
@@ -107,7 +110,7 @@ class Outage(Struct, frozen=True, kw_only=True):
     """A period in which the clients attempted writes and the system acknowledged none.
 
     `faults` names the active faults, such as "kill of n1". `ended` is false if the system never acknowledged
-    another write without an operator's help. In that case, `seconds` extends to the clients' last call.
+    another write without an operator's help. In that case, `seconds` is measured up to the last invocation.
     """
 
     from_ns: int
@@ -119,8 +122,8 @@ class Outage(Struct, frozen=True, kw_only=True):
 class Saturation(Struct, frozen=True, kw_only=True):
     """A period in which the harness, rather than the system, limited the rate of operations.
 
-    For `seconds`, the clients invoked `rate` operations per second. Their thread ran for the fraction `cpu` of
-    that time, and waited for a CPU for nearly all the rest.
+    For `seconds`, the clients invoked `rate` operations per second. `cpu` is the fraction of that time in which
+    the clients' thread was running. It spent nearly all the remaining time waiting for a CPU.
     """
 
     seconds: float
@@ -129,18 +132,18 @@ class Saturation(Struct, frozen=True, kw_only=True):
 
 
 class FaultTally(Struct, frozen=True, kw_only=True):
-    """What happened to the planned faults. Each list names a fault once for every step that uses it."""
+    """What happened to the scenario's faults. A fault's name is repeated if the scenario uses it several times."""
 
     proved: int = 0
-    """The number of faults with evidence of both their injection and their heal."""
+    """The number of faults for which there is evidence that they took effect and were healed."""
     skipped: tuple[str, ...] = ()
-    """The faults that were never injected, or for which the scenario's fallback fault was injected instead."""
+    """The faults that were never injected, including those that were replaced by a fallback fault."""
     idle: tuple[str, ...] = ()
     """The faults that had no effect, such as a kill on a node that was already down."""
     unproved: tuple[str, ...] = ()
-    """The faults that lack evidence of their injection or their heal."""
+    """The faults for which there is no evidence that they took effect, or none that they were healed."""
     waited: bool = False
-    """A promotion was omitted because no replica was safe to promote. The lists above do not include it."""
+    """True if a promotion was omitted because no replica was safe to promote. The lists above exclude it."""
 
 
 class PreconditionResult(Struct, frozen=True, kw_only=True):
@@ -155,9 +158,9 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     waited_s: float | None = None
     """How long clients kept sending writes to a primary that was affected by a fault."""
     gave_up_s: float | None = None
-    """How long after the fault took effect that primary first acknowledged a new write. None if it never did."""
+    """The time from the fault until the affected primary acknowledged a new write. None if it never did."""
     stepped_down_s: float | None = None
-    """How long after the fault took effect that primary stepped down. None if it never did."""
+    """The time from the fault until the affected primary stepped down. None if it never did."""
 
 
 class RunResult(Struct, frozen=True, kw_only=True):
@@ -179,7 +182,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """What the scenario demands beyond the guarantees of the replication mode."""
     backend: str = ""
     clients_s: float = 0.0
-    """How long the clients worked; virtual time in a simulation."""
+    """How long the clients ran. In a simulation, this is virtual time."""
     faults: FaultTally = FaultTally()
     acknowledged: int = 0
     failed_operations: int = 0
@@ -192,17 +195,17 @@ class RunResult(Struct, frozen=True, kw_only=True):
     forbidden: int | None = None
     rpo: Rpo | None = None
     rto: float | None = None
-    """The longest outage since the first fault, in seconds. None if there was no outage, or if one never ended."""
+    """The longest outage after the first fault, in seconds. None if there was no outage, or if one never ended."""
     outages: tuple[Outage, ...] = ()
     failovers: int = 0
-    """The number of failovers that tested durability: the old primary acknowledged writes up to the fault and
-    never became primary again, and the final state was read from its successor."""
+    """The number of failovers that tested durability. A failover counts if the old primary acknowledged writes
+    until the fault and never became primary again, and the final state was read from its successor."""
     latency: Latency = Latency()
     saturation: Saturation | None = None
-    """None if the harness kept up, and in a simulation."""
+    """None if the harness never limited the rate of operations. Always None in a simulation."""
     stretches: tuple[InjectionStatistics, ...] = ()
     measurement: Measurement | None = None
-    """The copies that an acknowledgement waits for, if the run measured them by stalling flushes."""
+    """Which copies of a write must exist before it is acknowledged. None unless the run measured this."""
     checks: tuple[CheckResult, ...] = ()
     causes: tuple[RootCause, ...] = ()
     """The findings of all checks, grouped by cause. The most severe cause comes first."""
@@ -223,7 +226,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
 
     @property
     def headline(self) -> str:
-        """The finding in one line, without the verdict."""
+        """A one-line summary of the result, without the verdict."""
         if self.verdict is Verdict.FAILED:
             return _forbidden(self) if self.forbidden else first_cause_title(self.verdict, self.causes)
         if self.error:

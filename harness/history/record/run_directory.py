@@ -57,10 +57,10 @@ PROGRESS_FILE = "progress.json"
 """The progress of a batch, which is a command that performs many runs. A single run has no such file."""
 
 TEST_CASES = "test_cases"
-"""The subdirectory of a batch that holds the directories of its runs."""
+"""The subdirectory of a batch's directory that contains one directory for each run."""
 
 MACHINES = "machines"
-"""The subdirectory that holds the disks of local machines during the run."""
+"""The subdirectory that holds the nodes' disks while a run on the local backend is in progress."""
 
 PACKAGES = ("click", "jinja2", "msgspec", "networkx", "numpy", "pyyaml", "rich", "uvloop")
 
@@ -89,7 +89,7 @@ class RunInfo(Struct, frozen=True, kw_only=True):
 def create(root: Path, name: str, seed: int, now: datetime) -> Path:
     """Create a unique directory for a run in `root`, and point `root/latest` at it.
 
-    The directory stays locked until this process and its forks exit. Leftovers of killed runs are removed first.
+    The directory stays locked until this process and its forks exit. This function also calls `remove_leftovers`.
     """
     with explain_write_errors(root, ELSEWHERE):
         root.mkdir(parents=True, exist_ok=True)
@@ -142,8 +142,8 @@ def point_latest(root: Path, directory: Path) -> None:
 def find(run: Path) -> Path:
     """Return the run directory that the user named. Raises UsageError if it does not exist.
 
-    The directory may be untrusted. Links, pipes and devices in it raise DamagedError, because reading them could
-    expose other files or never end.
+    The directory may be untrusted. Raises DamagedError if it contains a symbolic link, a pipe or a device, because
+    reading one could expose other files or block forever.
     """
     directory = Path(os.path.realpath(run))  # `resolve` raises RuntimeError for a loop of links
     try:
@@ -163,17 +163,17 @@ def find(run: Path) -> Path:
 
 
 def refuse_old_format(directory: Path) -> None:
-    """Raise UsageError if release 0.3 recorded the directory. This keeps the current release from modifying it."""
+    """Raise UsageError if Acked 0.3 recorded the directory, so that this release never modifies it."""
     if any(directory.glob("shard-*-of-*.json")) or _has_old_scenario(directory / SCENARIO_FILE):
         raise UsageError(
             f"{directory}: Acked 0.3 recorded this directory, and this release cannot read it. "
-            "Use Acked 0.3 for it, or move it away to start again."
+            "Read it with Acked 0.3, or move it elsewhere to start again."
         )
 
 
 class _OldScenario(Struct):
     machines: str = ""
-    """Every scenario that release 0.3 recorded has this field, which is now `backend`."""
+    """Only scenarios recorded by Acked 0.3 have this field. It has since been renamed to `backend`."""
 
 
 def _has_old_scenario(file: Path) -> bool:
@@ -237,7 +237,7 @@ def _unique(root: Path, stem: str) -> Path:
         with contextlib.suppress(FileExistsError):
             directory.mkdir()
             return directory
-    raise UsageError(f"{root}: a thousand runs are already called {stem}; name another place with --results")
+    raise UsageError(f"{root}: too many runs are already named {stem}; name another place with --results")
 
 
 def _refuse_real_latest(root: Path) -> None:

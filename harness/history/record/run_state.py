@@ -1,7 +1,7 @@
 """The two files that record how far a run got.
 
-A `RunState` is filled in during the run, and saved at the end for the checkers. `RunProgress` lines are appended
-to a second file during the run, and live displays show the last of them.
+`course.json` holds a `RunState`, which is saved at the end of the run for the checkers. `progress.jsonl` receives
+a `RunProgress` line periodically during the run, and progress displays show its last line.
 """
 
 import os
@@ -22,7 +22,7 @@ STATE_FILE = "course.json"
 
 
 class RunState(Struct, kw_only=True):
-    """How far a run got. Times are nanoseconds since the history's origin, or None if the run ended earlier.
+    """How far a run got. Times are nanoseconds since the run began, or None if it never reached that point.
 
     The clients ran from `started_ns` to `stopped_ns`. Fields without a docstring are described in
     `harness.api.RecordedRun` or `harness.history.record.result.RunResult`.
@@ -50,7 +50,7 @@ class RunState(Struct, kw_only=True):
     cut_short: bool = False
     error: str | None = None
     stranger: bool = False
-    """Another server took one of the system's ports. The history may then contain that server's answers."""
+    """True if an unrelated server took a node's port, so the history may contain answers from that server."""
     warnings: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     saturation: Saturation | None = None
@@ -77,8 +77,8 @@ _TAIL_BYTES = 1 << 16
 class RunProgress(Struct, frozen=True, kw_only=True):
     """A snapshot of a run in progress. It contains no verdict.
 
-    `left_s` is the clients' remaining time, or None while they are not running. `rate` is the number of successful
-    operations per second, and `latency` is measured on acknowledged writes. Both cover about the last second.
+    `left_s` is how much longer the clients will run, or None while they are not running. `rate` (successful
+    operations per second) and `latency` (of acknowledged writes) are measured over about the last second.
     """
 
     name: str

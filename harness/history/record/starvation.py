@@ -1,7 +1,7 @@
 """Records the periods in which the host was short of CPU time.
 
-A harness or a node that is starved of CPU time runs into timeouts that are not the system's fault. This record
-shows whether starvation explains an inconclusive run.
+When the harness or a node is starved of CPU time, timeouts occur even if the system under test works correctly.
+The recorded periods show whether starvation explains an inconclusive run.
 """
 
 import asyncio
@@ -21,10 +21,10 @@ from harness.history.recorder import LineFile
 FILE = "starvation.jsonl"
 
 LATE_S = 0.25
-"""An event loop delayed by this much counts as starved, because the nodes have timeouts of similar length."""
+"""The host counts as starved if the harness's event loop runs this late. Nodes have timeouts of similar length."""
 
 WAITING = 0.9
-"""The host counts as starved if a process waits for a CPU for this fraction of the time."""
+"""The host also counts as starved if at least one process is waiting for a CPU for this fraction of the time."""
 
 EVERY_S = 0.05
 WINDOW_S = 0.5
@@ -34,7 +34,7 @@ _QUEUE = Path("/proc/loadavg")
 
 
 class StarvationPeriod(Struct, frozen=True, kw_only=True):
-    """A period of starvation, with the worst delay of the event loop and the host's CPU pressure."""
+    """A period of starvation. `late_s` is the event loop's worst delay, and `waiting` is the CPU pressure."""
 
     from_ns: int
     until_ns: int
@@ -50,7 +50,7 @@ class CpuPressure:
         self.share(1.0)
 
     def share(self, seconds: float) -> float:
-        """Return the fraction of the `seconds` since the last call in which some process waited for a CPU.
+        """Return the fraction of time in which some process waited for a CPU since the last call, `seconds` ago.
 
         If the kernel lacks pressure information, return 1 if more processes are runnable than there are CPUs.
         """
@@ -72,7 +72,7 @@ def _running() -> int:
 async def watch(clock: Clock, file: LineFile) -> None:
     """Record periods of starvation until canceled."""
     waits = CpuPressure()
-    with contextlib.suppress(DirectoryError):  # a full disk is reported when the history cannot be written
+    with contextlib.suppress(DirectoryError):  # the history recorder reports a full disk
         while True:
             from_ns = until_ns = clock.now_ns()
             late_s = 0.0

@@ -27,7 +27,7 @@ from harness.verdict import NOT_APPLICABLE, Verdict
 
 
 class CheckLine(Struct, frozen=True, kw_only=True):
-    """The summary of one check. If the check did not apply, it has no verdict and `summary` gives the reason."""
+    """The result of one checker. If the checker did not apply, `verdict` is None and `summary` says why."""
 
     checker: str
     verdict: Verdict | None
@@ -52,7 +52,7 @@ class CheckLine(Struct, frozen=True, kw_only=True):
 
 
 class FirstAttempt(Struct, frozen=True, kw_only=True):
-    """The first attempt of a retried run. `starved` describes a shortage of CPU time, if there was one."""
+    """The first attempt of a run that was retried. If the host was short of CPU time, `starved` describes that."""
 
     verdict: Verdict
     why: str
@@ -69,13 +69,13 @@ class Confidence(Struct, frozen=True, kw_only=True):
     failovers: int
     tally: str
     sentence: str | None
-    """The counts together with a statistical bound. None if the runs do not justify a bound."""
+    """`tally`, followed by a statistical bound on the risk of loss. None if the runs do not justify a bound."""
     weaknesses: tuple[str, ...]
     """Sentences that describe the limits of the evidence."""
 
 
 class RunSummary(Struct, frozen=True, kw_only=True):
-    """The output of `acked run --json`, and the entry for one run in the result of a batch.
+    """The output of `acked run --json`. A command that performs many runs (a batch) reports one for each run.
 
     Most fields are described in `RunResult`. Here, `seconds` is the total duration.
     """
@@ -107,7 +107,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     permitted: int | None
     forbidden: int | None
     only_maintenance: bool = False
-    """No machine failed: the faults were clean shutdowns, switchovers and delays."""
+    """True if the only faults were clean shutdowns, switchovers and delays, and no server exited unexpectedly."""
     rpo: Rpo | None
     rto: float | None
     outages: tuple[Outage, ...] = ()
@@ -127,11 +127,11 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     directory: str | None
     first_try: FirstAttempt | None = None
     flaky: bool = False
-    """The run passed only when it was retried after a first attempt that reached no verdict."""
+    """True if the first attempt reached no verdict and the retry passed."""
 
     @property
     def outcome(self) -> str:
-        """The text for tables."""
+        """The outcome as it is shown in tables."""
         if self.skipped:
             return "skipped" if self.applies else "does not apply"
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
@@ -166,7 +166,7 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
 
 
 def side_by_side(test_cases: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
-    """Return the test cases that ran on several backends, by their title and by the backend."""
+    """Return the test cases that ran on several backends, keyed by title and then by backend."""
     found: dict[str, dict[str, RunSummary]] = {}
     for test_case in test_cases:
         found.setdefault(test_case.title, {})[test_case.backend] = test_case
@@ -181,7 +181,7 @@ def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
 
 
 class MeasuredValue(Struct, frozen=True):
-    """One value in the comparison of modes. `test_case` names the run in which it was measured."""
+    """One cell of a `Comparison`. `test_case` names the run in which the value was measured."""
 
     text: str
     detail: str = ""

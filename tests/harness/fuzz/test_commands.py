@@ -76,7 +76,7 @@ def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
     assert "Finding durability\n  seed-1 lost a write." in out
     assert "In 2 runs of reference (seeds 1, 2)" in out
     assert "Shrunk to 0 faults. To reproduce: acked run " in out
-    assert "FAILED: 1 finding in 2 seeds from 1 on" in out
+    assert "FAILED: 1 finding in 2 seeds starting at 1" in out
     assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
 
 

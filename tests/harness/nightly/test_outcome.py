@@ -119,7 +119,7 @@ def test_a_nightly_run_that_did_not_retry_a_failure_does_not_pass(key, verdict):
 
 def test_a_new_finding_that_is_known_says_so():
     result = conclude(nightly_run("2", run("a", "lost/async"), known=KNOWN), past(nightly_run("1", run("a"))))
-    assert result.changes[0].sentence.startswith("New in a, but known as DB-1: ")
+    assert result.changes[0].sentence.startswith("New in a, but listed as the known finding DB-1: ")
 
 
 LOSS = {"lost": 9, "forbidden": 9, "permitted": 0, "looked_for": 20, "acknowledged": 20}

@@ -202,7 +202,9 @@ def test_a_run_with_truncated_evidence_is_still_checked_and_warns(tmp_path: Path
     result = fake.execute()
     assert warnings == [*result.warnings], "the observer gets each warning"
     assert (result.verdict, result.failovers) == (Verdict.PASSED, 0)
-    assert any("the evidence of n1 ends at its limit of 1 MB" in warning for warning in result.warnings)
+    assert any(
+        "the node events of n1 have reached their limit of 1 MB" in warning for warning in result.warnings
+    )
     again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]
     assert again.verdict is Verdict.PASSED
 

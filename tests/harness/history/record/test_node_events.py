@@ -118,8 +118,8 @@ def test_evidence_is_truncated_at_its_size_limit_and_not_used_for_checking(tmp_p
         recorder.take("n2", 2000, b"1002 b")
         recorder.close()
     assert warnings == [
-        "the evidence of n1 has reached 80% of its limit of 1 MB",
-        "the evidence of n1 ends at its limit of 1 MB (log_limit_mb): "
+        "the node events of n1 have reached 80% of the 1 MB limit",
+        "the node events of n1 have reached their limit of 1 MB (log_limit_mb), so "
         "the whole run is checked without node events",
     ]
     assert (tmp_path / "evidence" / "n1.jsonl").stat().st_size < 1 << 20

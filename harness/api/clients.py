@@ -176,9 +176,7 @@ class _Running:
         if self._process.stdin is not None:
             self._process.stdin.close()
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(
-                self._process.pid, signal.SIGKILL
-            )  # also kills the children of a wrapper such as `go run`
+            os.killpg(self._process.pid, signal.SIGKILL)  # a wrapper such as `go run` has children
 
     def _answers(self, line: bytes) -> list[_Answer]:
         """Parse a line of output.

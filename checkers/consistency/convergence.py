@@ -4,8 +4,8 @@ After recovery, the harness reads every data node in full. Lists must have the s
 sets must have the same elements. Two differences are inconclusive: a write with an unknown outcome may not have
 reached every node yet, and a node that is still catching up may lack the latest writes.
 
-One bug often causes several kinds of difference. For example, a node that keeps an entry that an election dropped
-also lacks the entry that replaced it. Each node is therefore reported only under its most specific kind.
+One bug often causes several kinds of difference. For example, a node that fails to truncate its log after a
+failover has an extra write and also lacks a newer one. Each node is reported only under its most specific kind.
 """
 
 from collections import Counter, defaultdict
@@ -57,7 +57,9 @@ class Convergence(Checker):
             return result_of(self.name, f"not compared: {NO_RECOVERY}", statistics=_NOTHING, applies=False)
         views = _final_views(run)
         if not views:
-            return replace(inconclusive_result(self.name, "no node was read in the end"), statistics=_NOTHING)
+            return replace(
+                inconclusive_result(self.name, "no node answered a final read"), statistics=_NOTHING
+            )
         unread = Counter(node for node in run.contract.nodes for shown in views.values() if node not in shown)
         lists = {key for operation in run.history for key in appended_keys(operation)}
         differing = {
@@ -83,7 +85,7 @@ class Convergence(Checker):
 
 
 def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
-    """Return the final value of each key on each node. The last answered read of a key counts."""
+    """Return the final value of each key on each node. If a key was read repeatedly, use the last result."""
     views: dict[str, dict[str, Any]] = {}
     for read in run.history:
         if read.node in run.contract.nodes and is_final_read(read, node=read.node, stopped_ns=run.stopped_ns):
@@ -93,7 +95,7 @@ def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
 
 
 def _canonical(value: Any, *, ordered: bool) -> bytes:
-    """Encode a value so that the order of a set does not matter, and an empty collection equals None."""
+    """Encode a value for comparison. The order of a set is ignored, and an empty collection equals None."""
     if isinstance(value, list | tuple):
         if not value:
             return _encode(None)
@@ -125,7 +127,7 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
         for key in group[:EXPLANATIONS]:
             title = f"{key} differs between nodes"
             if key not in certain_set:
-                title += ", by writes of unknown outcome only"
+                title += ", but only in writes with an unknown outcome"
             yield Finding(verdict=verdict, title=title, lines=tuple(_views(views[key])), diagnosis=diagnosis)
         if group[EXPLANATIONS:]:
             title = f"the nodes differ in {plural(len(group) - EXPLANATIONS, 'more key')}"
@@ -184,7 +186,7 @@ Views = Mapping[str, Sequence[Any]]
 """The elements of one key on each node."""
 
 _KINDS = _REPEATS, _KEEPS, _LACKS = ("repeats-a-write", "keeps-a-dropped-write", "lacks-a-write")
-"""The most specific kind comes first."""
+"""The kinds of difference, from the most specific to the least specific."""
 
 
 class _Difference(Struct, frozen=True):
@@ -196,8 +198,8 @@ class _Difference(Struct, frozen=True):
 def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
     """Group the keys that differ, and yield each group with its diagnosis.
 
-    A difference in a counter cannot be traced to one write. Such a key joins the group of another key if it
-    differs only on nodes that are already known to be wrong.
+    A difference in a counter cannot be traced to one write. If a counter differs only on nodes that also have
+    wrong data in other keys, it is grouped with those keys.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
     required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))
@@ -248,7 +250,10 @@ def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
 
 
 def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Difference]:
-    """Return the nodes that are wrong about a write. `gapped` nodes are already known to lack required writes."""
+    """Return a difference for each node that has the write but should not, has it twice, or wrongly lacks it.
+
+    `gapped` contains the nodes that are known to lack a write that had to survive.
+    """
     without, most = [node for node in times if not times[node]], max(times.values())
     if most == 1 and all(node in gapped for node in without):
         return [_Difference(_LACKS, node, write) for node in without]
@@ -270,7 +275,7 @@ def _changes(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[int]:
 
 def _sentence(facts: RunFacts, wrong: str) -> str:
     if facts.run.catching_up:
-        return f"Lag does not explain that {wrong}."
+        return f"Replication lag does not explain why {wrong}."
     return f"All nodes reported that they had caught up, but {wrong}."
 
 
@@ -303,7 +308,7 @@ def _diagnose_values(facts: RunFacts, title: str, key: str, views: Views) -> Dia
     (one, first), *rest = sorted(views.items())
     other, second = next(((node, view) for node, view in rest if view != first), rest[0])
     reordered = Counter(map(repr, first)) == Counter(map(repr, second))
-    wrong = f"the elements of {key} in another order" if reordered else f"another value of {key}"
+    wrong = f"a different order of the elements of {key}" if reordered else f"a different value of {key}"
     kind = "other-order" if reordered else "other-value"
     steps = (
         ExplanationStep(facts.run.stopped_ns, "the clients have stopped, and the nodes get time to catch up"),

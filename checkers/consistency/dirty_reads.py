@@ -1,11 +1,12 @@
 """Checks for dirty reads: reads of values that were lost later.
 
-The system's contract (its declared guarantees) says when a write becomes readable. With `on_apply`, dirty reads
-are allowed and are only counted. With `on_ack`, a write becomes readable once it has the guaranteed copies. A
-value that was read may then be lost only if the contract permits that loss, even if the writer received no reply.
+The system's contract (its declared guarantees) says when a write becomes readable. With `on_apply`, a write is
+readable as soon as a node applies it, so dirty reads are allowed and are only counted. With `on_ack`, a write is
+readable only once enough nodes have stored it. A value that was read must then be as durable as an acknowledged
+write, even if its writer received no reply.
 
-The contract may let replicas, or reads of a named node (`peek`), show unacknowledged writes. Those reads are then
-exempt. A scenario can override the contract with the guarantee `READS_LAST`, which forbids every dirty read.
+The contract may exempt reads from replicas, and `peek`, which reads from one specific node. A scenario can
+override the contract with the guarantee `READS_LAST`, which forbids every dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -71,7 +72,7 @@ class DirtyReads(Checker):
             return replace(inconclusive_result(self.name, NO_FINAL_STATE), statistics=_statistics(()))
         if not run.derived(AnomalousReads).any_shown:
             return replace(
-                not_applicable(self.name, "no read of a client showed a value"), statistics=_statistics(())
+                not_applicable(self.name, "no client read returned a value"), statistics=_statistics(())
             )
         losses = sorted(_read_and_lost(facts), key=lambda lost: _first_read(facts, lost).return_ns)
         statistics = _statistics(losses)
@@ -115,10 +116,11 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
 
 
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> bool:
-    """Return whether a read was allowed to show a write with fewer copies than the mode guarantees.
+    """Return whether the read `seen` was allowed to show a write that had fewer copies than guaranteed.
 
-    A promoted node may show everything that it has inherited. A degraded primary, which runs with fewer copies,
-    may show any write. If nodes report no events, a primary counts as degraded unless its status shows otherwise.
+    A promoted node may show every write that it received as a replica. A degraded primary (one that continues with
+    fewer replicas) may show any write. If the nodes do not report when they degrade, a primary is assumed to be
+    degraded unless its sampled status shows otherwise.
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
@@ -163,7 +165,7 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
-    """Return whether a primary answered. For a read of a named node, the status samples around it decide."""
+    """Return whether a primary answered. For a read from a specific node, use the sampled role of that node."""
     if read.f not in NODE_READS:
         return True
     newest = terms.newest(read.call_ns)
@@ -191,7 +193,7 @@ def _explanation(facts: RunFacts, lost: LostElement) -> Finding:
         verdict=VERDICTS[status],
         title=f"{write.element} was read and then lost: {status}",
         lines=(
-            f"{at(write.call_ns)}: called",
+            f"{at(write.call_ns)}: invoked",
             f"{at(write.end_ns)}: acknowledged" if acknowledged else "the writer never learned the outcome",
             str(_first_read(facts, lost)),
             f"{status}: {lost.classification.reason}",
@@ -231,7 +233,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
-    """Pair each write with the last one acknowledged before it began, whose loss would also explain its own."""
+    """Pair each write with the last write acknowledged before it began. One cause may explain both losses."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged())
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]

@@ -2,12 +2,12 @@
 
 The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993), with the memoization of
 Lowe ("Testing for linearizability", 2017). It builds an order one operation at a time, backtracks when no
-operation can come next, and never explores the same configuration twice.
+operation can come next, and never explores the same configuration (linearized operations and state) twice.
 
 Two reductions keep the search small. Neither changes a verdict:
 
 - An operation with an unknown outcome is left out if no other operation can have observed its effect.
-- If an operation can come next and doing so rules out no valid order, the search tries no alternative to it.
+- If placing an operation next cannot rule out any valid order, the search places it and tries no alternative.
 
 With them, the search never backtracks on a set, or on a list whose elements are unique.
 """
@@ -55,10 +55,10 @@ SHRINK_MB = 2
 """The memory limit of each search that tries to prove a violation with fewer operations."""
 
 CONFIGURATION_BYTES = 300
-"""The approximate size of a memoized configuration, without the 8 bytes for each of its candidates."""
+"""The approximate size of a memoized configuration. Each entry of its `candidates` adds another 8 bytes."""
 
 CLOCK_INTERVAL = 1_000
-"""The number of configurations between two checks of the time limit. A smaller search never times out."""
+"""The search checks its time limit once per this many configurations, so a shorter search never times out."""
 
 MAX_FINDINGS = 5
 """At most this many keys get a finding of their own."""
@@ -74,7 +74,7 @@ class Call(Struct, frozen=True, kw_only=True):
     """What one operation did to one key. Its actions take effect in order, at one instant.
 
     If the outcome is unknown, `return_ns` is None, and the call may take effect at any later time or never.
-    Such a call has no reads, and the answers of its other actions are ignored.
+    Such a call contains no read actions, and the results of its other actions are ignored.
     """
 
     id: int
@@ -105,11 +105,11 @@ class Model(ABC):
 
     @abstractmethod
     def step(self, state: Any, action: KeyAction, *, answered: bool) -> Hashable:
-        """Return the state after an action, or IMPOSSIBLE if no valid order continues with it."""
+        """Return the state after an action, or IMPOSSIBLE if the action cannot come next."""
 
     @abstractmethod
     def is_observable(self, call: Call) -> bool:
-        """Return whether the answer of any call may depend on this one."""
+        """Return whether the effect of `call` may have influenced the result of any call."""
 
     @abstractmethod
     def is_harmless(self, call: Call) -> bool:
@@ -149,10 +149,10 @@ class RegisterModel(Model):
 
 
 class CollectionModel(Model):
-    """A collection that only grows, so that its reads must take effect in the order of their sizes.
+    """A collection that only grows. Its reads must therefore be ordered from the smallest result to the largest.
 
     The state is a tuple whose first item counts the reads that have taken effect. A write can take effect only if
-    the next read shows it, or if no read remains.
+    the next read in that order shows it, or if no read remains.
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -187,7 +187,7 @@ class ListModel(CollectionModel):
         return (reads, length + 1) if fits else IMPOSSIBLE
 
     def is_harmless(self, call: Call) -> bool:
-        # If two calls append the same value, the search must try each of them at the value's place.
+        # If two calls append the same value, either may have come first, so the search must try both.
         return all(self._appends[each.args[0]] == 1 for each in _actions([call], "append"))
 
 
@@ -232,7 +232,7 @@ class LimitExceeded(Exception):
 
 
 class Budget(Struct, frozen=True, kw_only=True):
-    """The limits of a series of searches. The time limit applies to the series, and the memory limit to each."""
+    """The limits of a series of searches. They share the time limit, but each may use the full memory limit."""
 
     started_s: float
     time_limit_s: float
@@ -246,8 +246,8 @@ class Budget(Struct, frozen=True, kw_only=True):
 class _Configuration(Struct, frozen=True, gc=False):
     """A point of the search: the calls that have taken effect, and the state that they left.
 
-    The calls are numbered by their call times. Those that have taken effect are the first `started` calls,
-    except for the `candidates`. So the size of a configuration does not depend on the length of the history.
+    The calls are sorted by invocation time. The first `started` calls have taken effect, except for those in
+    `candidates`. This representation keeps a configuration small, however long the history is.
     """
 
     state: Hashable
@@ -255,7 +255,7 @@ class _Configuration(Struct, frozen=True, gc=False):
     candidates: tuple[int, ...]
     """The calls that may come next, because they began no later than `horizon_ns`."""
     horizon_ns: float
-    """The earliest return of a call that has not taken effect. It is infinite if no such call has returned."""
+    """The earliest return time among the calls that have not taken effect, or infinity if none has returned."""
 
 
 class _Search:
@@ -300,7 +300,7 @@ class _Search:
         return current
 
     def _take(self, current: _Configuration, index: int) -> _Configuration | None:
-        """Return the configuration after a candidate takes effect, or None if that is impossible or useless."""
+        """Return the configuration after a candidate call takes effect, or None if the search can skip it."""
         call, state = self._calls[index], current.state
         answered = call.return_ns is not None
         for action in call.actions:
@@ -336,10 +336,10 @@ def is_linearizable(model: type[Model], calls: Sequence[Call], budget: Budget) -
 
 
 def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Call]:
-    """Return a few calls whose answers prove that a history is not linearizable, in the order of their returns.
+    """Return a few calls whose results prove that a history is not linearizable, sorted by return time.
 
-    They have no valid order even if the outcomes of all other calls are taken as unknown. None of them can be
-    left out, unless a limit ended the shrinking early.
+    These calls have no valid order even if the outcomes of all other calls are treated as unknown. The set is
+    minimal, unless the time limit or the memory limit was reached.
     """
     unanswered = [call.with_unknown_outcome() for call in calls]
     budget = replace(budget, memory_limit_mb=min(budget.memory_limit_mb, SHRINK_MB))
@@ -402,7 +402,7 @@ class Linearizable(Checker):
                     inconclusive_result.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
-            return not_applicable(self.name, "no key was read that is a list, a set or a register")
+            return not_applicable(self.name, "no list, set or register was read")
         findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
         findings += (
             inconclusive_finding(why, f"keys: {first_few(names, MAX_LISTED)}")
@@ -446,7 +446,7 @@ def _check_key(key: str, model: type[Model], calls: Sequence[Call], budget: Budg
 
 
 def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -> Iterator[str]:
-    """Describe the wrong or missing elements of the proof's last read, which may be too long to print."""
+    """Describe the wrong or missing elements in the last read of `proof`, whose result may be too long to show."""
     last = proof[-1]
     reads = list(_actions([last], "read"))
     if not reads:
@@ -479,9 +479,9 @@ def _finding(violations: Sequence[_Violation], place: int, checked: int) -> Find
     noun = found.noun if all(each.noun == found.noun for each in violations) else "key"
     share = f"the {noun}" if checked == 1 else share_of(count, checked, noun if count == checked else "key")
     if len(others) == 1:
-        why = f"fits into no order with operation {others[0].id} ({_describe(others[0])})"
+        why = f"cannot be linearized with operation {others[0].id} ({_describe(others[0])})"
     elif others:
-        why = f"fits into no order with {len(others)} other operations"
+        why = f"cannot be linearized with {len(others)} other operations"
     else:
         why = "is impossible: no order of the other operations explains its result"
     listed = found.proof[-MAX_LISTED:]

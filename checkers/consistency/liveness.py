@@ -5,19 +5,20 @@ recover is a violation if all of these conditions are met:
 
 - Every fault was healed. Either failover is automatic, or a primary and enough replicas respond.
 - Enough members can vote. A member whose disk was wiped cannot vote until it reports that it has caught up.
-- In the mode `semi_sync_memory`, the voters include the last primary or enough nodes that never lost power.
+- In the mode `semi_sync_memory`, where replicas may have a write only in memory, the voters include the last
+  primary or enough nodes that never lost power.
 
-Otherwise the harness may act as an operator and promote a node. If the cluster still does not recover, the result
-is inconclusive, because it may need further repairs. It is also inconclusive if replicas are still catching up, or
-if the servers may not have had time to reconnect. TCP doubles its retransmission interval, so a connection may
-stay idle after a partition for as long as the partition lasted.
+If a condition is not met, the harness may act as an operator and promote a node. If the cluster still does not
+recover, the result is inconclusive, because the cluster may need further repairs. The result is also inconclusive
+if replicas are still catching up, or if the servers may not have had time to reconnect. TCP doubles its
+retransmission interval, so a connection may stay idle after a partition for as long as the partition lasted.
 
-A primary that has degraded to fewer copies must return to the full number within the scenario's `recovery_s`,
-unless a disk was destroyed. A cluster with too few disks for an election may stay down, but one of its nodes must
-report what it is waiting for, or that its disk is damaged.
+A primary that degraded (continued with fewer replicas) must resume full replication within `recovery_s` seconds,
+unless a disk was destroyed. If too few disks remain for an election, the cluster may stay down, but one of its
+nodes must report what it is waiting for, or that its disk is damaged.
 
-If a process exited without a fault, something outside the run may have killed it, so the result is inconclusive.
-In a simulation, such an exit is a violation unless a fault affected the node's disk.
+If a process exited although no fault killed it, the result is inconclusive, because something outside the run may
+have killed it. That is impossible in a simulation, where the exit is a violation unless the node had a disk fault.
 """
 
 from collections.abc import Sequence
@@ -52,13 +53,13 @@ from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
 
 REPORT_WITHIN_S = 10.0
-"""Nodes get at least this long to report what they wait for."""
+"""A node must report what it is waiting for only if the run allows at least this many seconds for recovery."""
 
 TCP_PAUSE_S = 120.0
 """The longest interval between two TCP retransmissions on Linux."""
 
 RESUME_S = 3.0
-"""The time that servers get to resume after their timeouts have passed."""
+"""The extra time allowed for servers to resume work after their reconnection timeouts have expired."""
 
 
 class Liveness(Checker):
@@ -98,14 +99,14 @@ class Liveness(Checker):
         within = f"within {run.recovery_s:g} s after the faults were healed"
         if rescue is not None:
             return self._violation(
-                run, "writes-resume", f"no write was acknowledged {within}, until an operator helped"
+                run, "writes-resume", f"no write was acknowledged {within}, so an operator had to intervene"
             )
         if run.recovered is None:
             return inconclusive_result(self.name, "the run ended before recovery was tested")
         if run.recovered and (refusing := affected_nodes(run.injections, UNRELIABLE_DISK)):
             return result_of(
                 self.name,
-                f"writes were acknowledged after the last heal; {names(refusing)} may refuse its disk",
+                f"writes were acknowledged after the last heal; {names(refusing)} may be down after a disk fault",
             )
         if run.unexpected_exits:
             return inconclusive_result(
@@ -115,14 +116,14 @@ class Liveness(Checker):
             gone = f"{run.final_primary} answers, but the table or key that clients write to is gone"
             return inconclusive_result(self.name, gone)
         if run.recovered and run.final_primary is None:
-            return inconclusive_result(self.name, "another primary took over while the nodes were read")
+            return inconclusive_result(self.name, "another primary took over during the final reads")
         if waiting := _may_still_recover(run):
             return inconclusive_result(self.name, f"{waiting}; try a longer recovery_s")
         if not run.recovered:
             return self._violation(run, "writes-resume", f"no write was acknowledged {within}")
         if run.protected is False:
             return self._violation(
-                run, "protection-returns", f"the primary did not return to full protection {within}"
+                run, "protection-returns", f"the primary did not return to full replication {within}"
             )
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
@@ -143,7 +144,7 @@ def _has_primary(run: RecordedRun) -> bool:
 
 
 def _effective_contract(run: RecordedRun) -> Contract:
-    """Return the contract to check against. Manual failover does not exempt a cluster that still has a primary."""
+    """Return the contract to check. If a primary is running, recovery is required even with manual failover."""
     contract = run.contract
     known = run.rescue is None and contract.failover.reconnect_s is not None
     if contract.failover.kind is Failover.MANUAL and known and _has_primary(run):
@@ -214,7 +215,7 @@ def _describe_stuck_state(run: RecordedRun) -> str:
 def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     contract = run.contract
     if not run.recovery_expected:
-        return "the scenario says so"
+        return "the scenario does not require recovery"
     unhealed = [injection.fault for injection in run.injections if not injection.heal_proven]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
@@ -223,7 +224,7 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     if refusing and (
         len(able) < contract.copies.count or not able.issuperset(contract.copies.required_nodes)
     ):
-        return f"an acknowledgement needs {names(refusing)}, which may refuse its disk"
+        return f"an acknowledgement needs {names(refusing)}, which may be down after a disk fault"
     return None
 
 
@@ -250,8 +251,8 @@ def _before_rescue(run: RecordedRun) -> Sequence[NodeEvent]:
 def _failed_to_report_waiting(run: RecordedRun, events: Sequence[NodeEvent]) -> bool:
     """Return whether the nodes failed to report, after the last heal, why they have no primary.
 
-    No event is required if the cluster had a primary, had no disk left, uses manual failover, or had too little
-    time.
+    No report is required if the cluster had a primary, lost all its disks, uses manual failover, or was given
+    less than REPORT_WITHIN_S to recover.
     """
     left = set(run.contract.nodes) - set(affected_nodes(run.injections, DESTROYS_DATA))
     by_itself = run.rescue is None and run.recovered is not False

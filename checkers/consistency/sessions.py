@@ -1,4 +1,4 @@
-"""Checks session guarantees (Terry and others 1994) and the fencing of old epochs, and measures replica lag.
+"""Checks session guarantees (Terry et al., 1994) and the fencing of old primaries, and measures replica lag.
 
 - Read your writes: a read shows its client's earlier writes.
 - Monotonic reads: a read shows what its client has read before.
@@ -45,11 +45,11 @@ from harness.api import (
 from harness.text import plural
 
 EXPLANATIONS = 5
-"""The number of findings for each guarantee."""
+"""The maximum number of findings for each guarantee."""
 
 
 class SessionGuarantee(enum.Enum):
-    """A session guarantee. The value describes the write that a violating read missed."""
+    """A session guarantee. Its value completes the message "a read missed ..."."""
 
     READ_YOUR_WRITES = "its client's own write"
     MONOTONIC_READS = "a value that its client had read before"
@@ -61,11 +61,15 @@ class SessionGuarantee(enum.Enum):
 _PRIMARY_ONLY = (SessionGuarantee.READ_YOUR_WRITES, SessionGuarantee.MONOTONIC_READS)
 
 _Shown = Mapping[str, set[int]]
-"""The surviving values that a read showed, for each key that it asked for."""
+"""Maps each key of a read to the values that the read returned, leaving out values that were lost later."""
 
 
 class _Violation(Struct, frozen=True):
-    """A read lacked the write `missed`. The evidence is a `later` write, or the id of a read that showed it."""
+    """A read lacked the write `missed`.
+
+    `later` is a later write that the same read did show. `shown_by` is the id of an earlier read that had shown
+    `missed`.
+    """
 
     guarantee: SessionGuarantee
     missed: SurvivingWrite
@@ -74,7 +78,7 @@ class _Violation(Struct, frozen=True):
 
 
 class Sessions(Checker):
-    """Checks session guarantees, such as that a client reads its own writes. O(elements of its keys) per read."""
+    """Checks session guarantees, for example that a client reads its own writes."""
 
     name = "sessions"
 
@@ -118,7 +122,7 @@ class Sessions(Checker):
 
 
 class _Clients:
-    """Tracks what each client has read. Reads must be observed in the order in which they returned."""
+    """Tracks what each client has read. Pass the reads to `observe` in the order in which they returned."""
 
     def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
         self._rules = run.contract.reads
@@ -182,7 +186,7 @@ class _Clients:
     def _read_before(
         self, call: Operation | SurvivingWrite, key: str, values: set[int]
     ) -> Iterator[tuple[SurvivingWrite, int]]:
-        """Yield the writes among `values` that a client read before its `call`, each with that read's id."""
+        """Yield each write in `values` that the client of `call` had read before it, with the id of that read."""
         saw = self._saw[key].get(call.process, {})
         for value in sorted(values & saw.keys()):
             at_ns, read = saw[value]
@@ -268,11 +272,11 @@ def _lag_statistics(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, flo
 
 
 def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
-    """Find lost writes that an old epoch acknowledged after a newer epoch had acknowledged a write.
+    """Find lost writes that an old primary acknowledged after the primary of a newer epoch had acknowledged one.
 
-    A reply can be delayed, so a violation is certain only if the lost write was also invoked after the newer
-    acknowledgement. Writes acknowledged as degraded (with fewer copies) are exempt. Return the ledger rows of the
-    lost write and the newer write for each violation, and the longest overlap of two epochs in nanoseconds.
+    Replies can be delayed, so a write counts only if it was also invoked after the new primary's acknowledgement.
+    Writes acknowledged as degraded (with fewer copies) are exempt. Return a list of pairs of `ledger` rows (the
+    lost write and the new primary's write), and the longest overlap of two epochs in nanoseconds.
     """
     rows = np.flatnonzero(ledger.acknowledged() & (ledger.epoch >= 0))
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]
@@ -306,7 +310,7 @@ def _late_finding(write: LedgerRow, newer: LedgerRow) -> Finding:
     return violation(
         f"epoch {write.epoch} acknowledged {write.element} after epoch {newer.epoch} had taken over",
         f"{at(newer.end_ns)}: {newer.element} was acknowledged in epoch {newer.epoch}",
-        f"{at(write.call_ns)}: {write.element} was called",
+        f"{at(write.call_ns)}: the write {write.element} was invoked",
         f"{at(write.end_ns)}: {write.element} was acknowledged in epoch {write.epoch}",
         f"the final state lacks {write.element}",
         diagnosis=diagnosis,

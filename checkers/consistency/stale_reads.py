@@ -2,13 +2,13 @@
 
 `Recency` checks that a `get` from the primary shows every write that was acknowledged before the read began. A
 deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
-state. The guarantee depends on leases, so it does not apply with manual failover or after a forced promotion.
-Reads of a named node (`peek`) may always be stale.
+state. Only leases prevent this, so the check does not apply with manual failover or after a forced promotion.
+A `peek`, which reads from one specific node, is always allowed to be stale.
 
-`Staleness` checks that a `get_within` with the bound L shows every write that was acknowledged more than L
-earlier. A replica must refuse such a read unless it has heard within L from a primary that holds the lease. The
-guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an operator promotes
-a node, because the old primary may still hold its lease.
+`Staleness` checks that a `get_within` with a staleness bound of L ms shows every write that was acknowledged more
+than L ms earlier. A replica must refuse such a read unless the current leaseholder has contacted it in the last
+L ms. The guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an
+operator promotes a node, because the old primary may still hold its lease.
 """
 
 from collections.abc import Iterator, Sequence
@@ -42,7 +42,7 @@ EXPLANATIONS = 5
 
 
 class Recency(Checker):
-    """Checks that reads from the primary miss no earlier write. O(elements of the key) per read."""
+    """Checks that reads from the primary show every earlier acknowledged write that was not lost."""
 
     name = "recency"
 
@@ -93,7 +93,7 @@ def _answered_by(read: Operation, write: SurvivingWrite) -> str:
 def _findings(
     run: RecordedRun, kind: str, misses: Sequence[tuple[Operation, SurvivingWrite]]
 ) -> Iterator[Finding]:
-    role, what = "as the primary", "of the primary missed a write that had been acknowledged"
+    role, what = "as the primary", "from the primary missed a write that had been acknowledged"
     diagnosis = miss_diagnosis(run, misses, clause="fresh-reads", what=what, role=role, kind=kind)
     for read, write in misses[:EXPLANATIONS]:
         explanation = describe_miss(read, write, role=role)
@@ -105,7 +105,7 @@ DRIFT = 0.1
 
 
 class Staleness(Checker):
-    """Checks that bounded reads of replicas are no staler than their bound. O(elements of the key) per read."""
+    """Checks that no read from a replica is staler than the bound that the client requested."""
 
     name = "staleness"
 

@@ -76,13 +76,16 @@ FORBIDDEN: Mapping[str, Sequence[str]] = {
         (STRICTEST, "G2-item-realtime"),
     )
 }
-"""The anomalies that each level forbids. Repeatable read differs from serializable only in predicate reads."""
+"""The anomalies that each isolation level forbids.
+
+Repeatable read and serializable forbid the same ones, because these transactions have no predicate reads.
+"""
 
 _SHOWN = 10
-"""The maximum number of list elements, cases or transactions that a finding shows."""
+"""The maximum number of list elements, anomalies or transactions that a finding shows."""
 
 _TRIES = 10
-"""The search for a short cycle starts from this many edges of a component."""
+"""The search for a short cycle tries this many starting edges in each strongly connected component."""
 
 
 class Step(Struct, frozen=True):
@@ -99,7 +102,7 @@ class Step(Struct, frozen=True):
 
 
 class Transaction(Struct, frozen=True, kw_only=True):
-    """An operation's steps on lists. Only an acknowledged transaction has reads."""
+    """The appends and reads of one operation. Reads are included only if the operation was acknowledged."""
 
     id: int
     process: int
@@ -113,7 +116,7 @@ class Transaction(Struct, frozen=True, kw_only=True):
 
 
 class Anomaly(Struct, frozen=True):
-    """One occurrence of an anomaly. `ids` are its transactions. For a cycle, `reasons` explains each edge."""
+    """One occurrence of an anomaly among the transactions `ids`. For a cycle, `reasons` explains each edge."""
 
     name: str
     ids: tuple[int, ...]
@@ -124,16 +127,20 @@ class Anomaly(Struct, frozen=True):
 class ModelOptions(Options, frozen=True):
     """The options of a checker that compares a run's transactions with an isolation level."""
 
-    consistency: Annotated[str | None, Meta(description="another isolation level than the system's own")] = (
-        None
-    )
+    consistency: Annotated[
+        str | None,
+        Meta(description="the isolation level to check (default: the level that the system guarantees)"),
+    ] = None
 
     def __post_init__(self) -> None:
         if self.consistency is not None:
             _require_level("consistency", self.consistency)
 
     def model(self, run: RecordedRun) -> str:
-        """Return the level to check. By default it is the system's own, minus real time if reads may be stale."""
+        """Return the isolation level to check, which by default is the level that the system guarantees.
+
+        If that level is strict serializability but this run allows stale reads, the default is `serializable`.
+        """
         if self.consistency:
             return self.consistency
         level = run.contract.reads.isolation
@@ -144,8 +151,8 @@ class ModelOptions(Options, frozen=True):
 class RunTransactions(Checker):
     """Checks that a run's transactions on lists have the isolation level that the system guarantees.
 
-    Keys that are not lists are ignored. If the run need not be linearizable, a failover may discard transactions.
-    The results of those transactions are then ignored too (see `checkers.evidence.branches`).
+    Keys that are not lists are ignored. If the system does not guarantee linearizability in this run, a failover
+    may discard committed transactions. Their results are then ignored too (see `checkers.evidence.branches`).
     """
 
     name = "transactions"
@@ -157,7 +164,7 @@ class RunTransactions(Checker):
         return "txn" in run.history.names
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Report each kind of anomaly as one finding. Only those that the level forbids are violations."""
+        """Return one finding per kind of anomaly. It is a violation only if the isolation level forbids it."""
         level, lost = self._options.model(run), LostBranches()
         if why := NO_RECOVERY if run.left_down else unknown_operations(run):
             return not_applicable(self.name, why)
@@ -185,7 +192,7 @@ class RunTransactions(Checker):
         found = ", ".join(f"{name} ({count:,})" for name, count in counts.items()) or "no anomaly"
         summary = f"checked for {level}: {plural(len(transactions), 'transaction')}: {found}"
         if lost.ids:
-            summary += f"; the answers to {len(lost.ids)} of them belong to a lost branch, and are left out"
+            summary += f"; ignored the results of {len(lost.ids)} of them, which a failover discarded"
         findings = [
             *(_finding(cases, level, transactions) for cases in by_name.values()),
             *map(inconclusive_finding, unchecked),
@@ -268,7 +275,7 @@ def _list_transactions(run: RecordedRun, unanswered: Collection[int]) -> dict[in
 
 
 def _elements(answer: Any) -> tuple[Any, ...]:
-    """Return the elements that a read showed. An answer that is not a list counts as a value that nobody wrote."""
+    """Return the elements that a read showed. Turn a result that is not a list into one invalid element."""
     if isinstance(answer, list | tuple):
         return tuple(answer)
     return (f"{answer!r} instead of a list",) if answer else ()
@@ -325,7 +332,7 @@ class _List:
             self.appends[transaction.id].append(step.value)
 
     def contradictions(self) -> Iterator[Anomaly]:
-        """Yield the anomalies that leave the order of the appends unknown. Every level forbids them."""
+        """Yield the anomalies that make it impossible to order the appends. All isolation levels forbid them."""
         longest = _format_read(self.longest_reader, self.key, self.longest)
         yield from self._impossible_elements(self.longest_reader, self.longest)
         for reader, shown in self.reads:
@@ -395,7 +402,7 @@ class _Edge(enum.Enum):
     WW = "T{second} appended {value!r} to {key} after T{first} had appended to it"
     WR = "T{second} read {value!r} in {key}, which T{first} appended"
     RW = "T{first} read {key} without {value!r}, which T{second} appended"
-    REALTIME = "T{second} was called after T{first} had returned"
+    REALTIME = "T{second} was invoked after T{first} had returned"
 
 
 class _Deadline(Struct, frozen=True):
@@ -411,8 +418,8 @@ def _dependency_graph(
 ) -> DiGraph[int]:
     """Return the graph of the committed transactions, whose nodes are their ids.
 
-    An append that no read shows follows the longest read, but its order among other such appends is unknown. The
-    node attribute `unread` maps the key of each such append to its value.
+    If no read shows an append, it comes after all elements of the longest read, but its order among other unread
+    appends is unknown. Each node's attribute `unread` maps list keys to the values of its unread appends.
     """
     import networkx as nx
 
@@ -420,7 +427,7 @@ def _dependency_graph(
     graph.add_nodes_from((each.id, {"unread": {}}) for each in committed)
 
     def add(kind: _Edge, first: int, second: int, key: str, value: Any) -> None:
-        """Add an edge. Of two parallel edges, keep the one that makes a cycle more severe."""
+        """Add an edge. If the two transactions already have one, prefer `ww` to `wr`, and `wr` to `rw`."""
         parallel = graph.get_edge_data(first, second)
         if first != second and (not parallel or parallel["kind"] is _Edge.RW or kind is _Edge.WW):
             graph.add_edge(first, second, kind=kind, key=key, value=value)
@@ -525,7 +532,7 @@ class _CycleSearch:
         return cycle
 
     def _write_conflict(self, component: DiGraph[int], doubled: DiGraph[tuple[int, bool]]) -> Anomaly | None:
-        """Find two unread appends to one list that violate snapshot isolation whichever of them came first."""
+        """Find two appends to one list that no read shows, and that violate snapshot isolation in either order."""
 
         def cycle_if(first: int, second: int, key: str) -> Anomaly | None:
             for is_anti in (False, True):
@@ -552,7 +559,8 @@ class _CycleSearch:
     def _add_real_time(self) -> None:
         """Add the real-time order with O(n) edges, using a chain of extra nodes, one for each return time.
 
-        A return and a call in the same nanosecond are concurrent, unless they belong to the same client.
+        If one transaction returns in the nanosecond in which another is invoked, the two count as concurrent,
+        unless they belong to the same client.
         """
         committed = sorted((self._transactions[id_] for id_ in self._graph), key=lambda each: each.call_ns)
         instants = sorted({each.return_ns for each in committed if each.outcome is Outcome.OK})
@@ -601,7 +609,7 @@ class _CycleSearch:
 
 
 def _subgraph(graph: DiGraph[Any], nodes: Collection[Any], kinds: Collection[_Edge]) -> DiGraph[Any]:
-    """Copy some nodes, and the edges of some kinds between them. A copy is much faster to search than a view."""
+    """Return a subgraph with only these nodes and kinds of edge. It is a copy, because networkx views are slow."""
     import networkx as nx
 
     copy: DiGraph[Any] = nx.DiGraph()

@@ -1,8 +1,8 @@
 """Checks that the transfers of the `bank` workload are atomic, both in audits and in the final state.
 
 A transfer changes two balances and appends its id to a list. An audit reads all balances, which must add up to 0.
-Whatever the faults and the isolation level, each final balance must equal the sum of the transfers whose ids are
-in the final lists. Lost transfers are reported by the checker `durability`.
+A transfer has survived if its id is in a list at the end of the run. Under all faults and isolation levels, each
+final balance must equal the sum of the account's surviving transfers. The checker `durability` reports lost ones.
 """
 
 from collections import Counter
@@ -86,7 +86,7 @@ def _wrong_totals(wrong: Sequence[Operation], audits: int) -> Iterator[Finding]:
     if not wrong:
         return
     first, examples = wrong[0], [_describe_audit(each) for each in wrong]
-    call = ExplanationStep(first.call_ns, f"process {first.process} calls operation {first.id}, an audit")
+    call = ExplanationStep(first.call_ns, f"process {first.process} invokes operation {first.id}, an audit")
     diagnosis = Diagnosis(
         clause="wrong-total",
         title=f"{share_of(len(wrong), audits, 'audit')} showed a total other than 0",

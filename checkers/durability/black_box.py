@@ -1,24 +1,24 @@
-"""Classifies a lost write if the nodes do not report what they store, using roles, faults, replies and reads.
+"""Classifies a lost write from the outside: from faults, replies, reads and periodic samples of the nodes' roles.
 
-A fault can explain a loss only if it happens before the write's *horizon*. The horizon is the time of the reply to
-the next write that survived in the same log, because the lost write was already missing by then. The *successor*
-is the node that sent this reply. If no later write survived, there is no horizon, and the successor is the final
+A lost write's *horizon* is the time at which the next surviving write in the same log was acknowledged. The lost
+write was already missing by then, so only earlier faults can explain its loss. The *successor* is the node that
+acknowledged the surviving write. If no later write survived, there is no horizon, and the successor is the final
 primary. The system's *contract* declares how many copies it guarantees and which causes of loss it permits.
 
 `classify_by_holders` handles modes that guarantee copies on several nodes. The node that acknowledged the write
 and any replicas that the contract requires must have had a copy. Any other node may have had one if the write
 could reach it in time. A *holder set* is a minimal set of such nodes that satisfies the guarantee. A loss is:
 
-- **forbidden** if no holder set has a permitted cause of loss, or if there is no holder set;
-- **permitted** if a holder set has a permitted cause, and evidence shows that this cause occurred;
+- **forbidden** if no permitted cause could have removed the write from any holder set, or if there is no such set;
+- **permitted** if such a cause exists for some holder set, and evidence shows that it occurred;
 - **unproved** otherwise.
 
-A new primary that lacks the write is assumed never to have received it. That assumption is not made if the node
-crashed after the write, because it may then have lost a copy that it had confirmed, which no contract permits.
+If a new primary lacks the write, it is assumed never to have received it. The exception is a node that crashed
+after the write, because it may have confirmed a copy and then lost it in the crash, which no contract permits.
 
 `classify_by_roles` handles modes that guarantee only the primary's own disk. A loss is **permitted** if evidence
-shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if the status
-samples may have missed a failover, and **forbidden** otherwise.
+shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if a failover
+may have gone unnoticed between two samples, and **forbidden** otherwise.
 """
 
 from bisect import bisect_left
@@ -52,7 +52,7 @@ from harness.text import plural
 class WriteTrace(Struct, frozen=True, kw_only=True):
     """A write that was acknowledged or read at `existed_ns`, and so must have had its guaranteed copies by then.
 
-    For a `degraded` write, only the primary's own copy was guaranteed.
+    `degraded` means that the primary was running with too few replicas, so only its own copy was guaranteed.
     """
 
     write: LedgerRow
@@ -68,8 +68,8 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
 class BlackBoxLoss:
     """The black-box evidence about one lost write.
 
-    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. Pass
-    `horizon_ns` to replace the horizon by an earlier time at which `node` lacked the write.
+    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. If `node` is
+    known to have lacked the write before the horizon, pass that time as `horizon_ns` to use it as the horizon.
     """
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
@@ -103,8 +103,8 @@ class BlackBoxLoss:
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
         """Return the nodes whose guaranteed copy a fault may have destroyed by `until_ns` (default: the horizon).
 
-        The primary has its copy on disk in every mode. Disk damage also counts after the horizon, because it can
-        remove entries from the middle of a log.
+        A power cut cannot destroy the copy of `primary`, which is always on disk. Disk damage counts even after
+        the horizon, because it can remove old entries from the middle of a log.
         """
         in_memory = self.contract.copies.replica_storage is Medium.MEMORY
         return frozenset(
@@ -121,15 +121,16 @@ class BlackBoxLoss:
         return [holders - gone[primary] for primary, holders in self.holder_sets]
 
     def seen_on(self, node: str, at_ns: int) -> bool:
-        """Return whether a read proves that a node held the write when it became the primary, by `at_ns`."""
+        """Return whether a read proves that `node`, which became the primary by `at_ns`, had the write then."""
         shown_ns = self._shown_ns(node)
         return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "BlackBoxLoss | None":
-        """Return the same loss, but with the write dated at the last read that showed it on the last primary.
+        """Return this loss as if the write had been made when a read last showed it on the last primary.
 
-        This tests whether the power cut that ends a run lost the write. Return None if that primary did not show
-        the write shortly before, or if its disk was damaged, because damage may become visible only at a restart.
+        A run can end with a power cut of all nodes, and classifying the result shows whether that cut lost the
+        write. Return None if no read showed the write on that primary shortly before the cut. Also return None if
+        that primary's disk was damaged, because the damage may have stayed hidden until the restart.
         """
         node = self.run.last_primary
         damaged = any(each.damage and each.node == node for each in self.facts.destructions)
@@ -142,7 +143,7 @@ class BlackBoxLoss:
         return BlackBoxLoss(self.facts, trace)
 
     def lacked_ns(self, node: str, promoted_ns: int = FOREVER) -> int | None:
-        """Return when a node first showed, as the primary, that it lacked the write. Return None if it never did.
+        """Return the first time at which `node` was the primary and evidently lacked the write, or None.
 
         Reads before `promoted_ns` are ignored, because a replica may have a write that it has not applied yet.
         """
@@ -200,8 +201,8 @@ class BlackBoxLoss:
     def _two_primaries(self, following: LedgerRow) -> bool:
         """Return whether two primaries may have been active when the `following` write was acknowledged.
 
-        In that case, `following` does not prove that the lost write was already gone. A deposed primary keeps its
-        writes until it learns of the new primary, and an operator may promote it again before that.
+        If so, `following` does not prove that the lost write was already gone, because the other primary may still
+        have had it. A deposed primary keeps its writes until it learns that it was replaced.
         """
         led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
         later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
@@ -247,7 +248,9 @@ def classify_by_holders(loss: BlackBoxLoss) -> Classification:
         guarantee = "a degraded acknowledgement guarantees the primary's own disk"
     gone = loss.destroyed(loss.node)
     destruction = (
-        f"{_describe_destruction(gone)}, but of no other node" if gone else "no fault destroyed a copy"
+        f"{_describe_destruction(gone)}, but the other nodes kept theirs"
+        if gone
+        else "no fault destroyed a copy"
     )
     return forbidden(ViolationKind.COPY_REMAINED, f"{guarantee}; {destruction}")
 
@@ -261,7 +264,7 @@ def _permitted_causes(loss: BlackBoxLoss) -> Iterator[Classification]:
         None, (_classify_promotion(loss, promotion) for promotion in loss.promotions[:PROMOTIONS])
     )
     if more := len(loss.promotions[PROMOTIONS:]):
-        yield unproved(f"{plural(more, 'further promotion')} came before any later write survived")
+        yield unproved(f"{plural(more, 'further promotion')} may have dropped the write")
     gave_up = not loss.run.reports or any(each.gave_up_on for each in loss.facts.lineage.elections.values())
     if (
         Permit.GAVE_UP_ON_PRIMARY in loss.contract.permits
@@ -305,7 +308,7 @@ def _possible_holders(loss: BlackBoxLoss) -> Nodes:
 
 
 def _classify_promotion(loss: BlackBoxLoss, promotion: Promotion) -> Classification | None:
-    """Classify the loss as caused by a promotion. Return None if the operator must have found a copy."""
+    """Classify the loss as caused by a promotion. Return None if a node that the operator examined had a copy."""
     asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
     if all(asked & holders for holders in intact):
         forgotten = (
@@ -313,7 +316,9 @@ def _classify_promotion(loss: BlackBoxLoss, promotion: Promotion) -> Classificat
             and promotion.epoch is None
         )
         if forgotten and promotion.until_ns < loss.call_ns and len(intact[0]) < len(loss.contract.nodes):
-            return unproved(f"{promotion}; that node crashed, and another one may have continued its history")
+            return unproved(
+                f"{promotion}; that node crashed, and another node may have taken over with its log"
+            )
         return None
     later = promotion.shown and promotion.until_ns >= loss.call_ns
     if later and asked.isdisjoint(loss.reach.left(loss.node, loss.call_ns, promotion.until_ns)):
@@ -347,7 +352,7 @@ def classify_by_roles(loss: BlackBoxLoss) -> Classification:
             )
         if each.shown and (each.until_ns >= loss.call_ns or replaced):
             return permitted(
-                Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{each}, and the write did not survive that"
+                Permit.OPERATOR_PROMOTED_NON_HOLDER, f"{each}, and the write did not survive the promotion"
             )
     if not promotions and (rival := _rival_term(loss)):
         reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
@@ -371,7 +376,7 @@ def classify_by_roles(loss: BlackBoxLoss) -> Classification:
 
 
 def _intact_replicas(loss: BlackBoxLoss, primary: str | None) -> list[str]:
-    """Return the replicas known to have the write, if only the primary lost its disk and it stayed primary."""
+    """If only the primary lost its disk and it stayed primary, return the replicas known to have the write."""
     damaged = any(each.damage for each in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
         return []
@@ -391,11 +396,11 @@ def _rival_term(loss: BlackBoxLoss) -> Term | None:
 
 
 def _takeover(loss: BlackBoxLoss, primary: str | None) -> str | None:
-    """Describe the evidence that a node took over that may have lacked the write, or return None."""
+    """Describe the evidence of a failover to a node that may have lacked the write, or return None."""
     run = loss.run
     for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
         if each.has_effect(Effect.FAILED_OVER) and each.injection_proven:
-            return f"another server took over behind {names(each.targets)}"
+            return f"another server took over the endpoint of {names(each.targets)}"
     since_ns = loss.call_ns - (0 if run.reports else SAMPLE_NS)
     if not loss.contract.fenced and (own := loss.terms.at(loss.node, loss.call_ns)):
         # Without fencing, a primary may not know that it was replaced.
@@ -450,4 +455,4 @@ def _unseen_takeover(loss: BlackBoxLoss) -> str | None:
         seen = {term.epoch for term in terms.terms if first.epoch < term.epoch <= last.epoch}
         if first == last or (first.epoch and len(seen) == last.epoch - first.epoch):
             return None
-    return "another node may have been the primary between two samples of the roles"
+    return "another node may have been the primary between two samples of the nodes' roles"

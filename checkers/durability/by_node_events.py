@@ -1,6 +1,6 @@
 """Classifies the loss of an acknowledged write as permitted, forbidden or unproved, using node events.
 
-Node events are the nodes' own reports of what they stored, truncated and elected. The system's contract declares
+Node events are the nodes' own reports of stored entries, truncations and elections. The system's contract declares
 which losses it permits, and whether replicas must keep a copy in memory or on disk (the *guaranteed medium*). An
 election *drops* a write if the winner's log lacks it. The first of these rules that matches decides:
 
@@ -12,9 +12,10 @@ election *drops* a write if the winner's log lacks it. The first of these rules 
 5. If the write was acknowledged with too few copies, the loss is forbidden whatever happened later.
 6. Otherwise, `apply_clauses` looks for a clause of the contract that covers what happened to the copies.
 
-A node that truncated its copy still counts as having it, unless an earlier election was permitted to drop the
-write. An acknowledgement marked as *degraded* guarantees only the copies that existed at the time. Such a write
-gets the full guarantee once it, or a later entry of the same log, is acknowledged with all copies.
+A node that truncated the write from its log still counts as having it, unless an earlier election was permitted to
+drop the write. A primary with too few replicas may mark an acknowledgement as *degraded*, which guarantees only
+the copies that existed at the time. The write gets the full guarantee once a later entry of the same log is
+acknowledged normally.
 """
 
 from collections.abc import Collection, Sequence
@@ -48,7 +49,7 @@ _ABOUT_COPIES = (
 
 
 class NodeEventClassifier:
-    """Classifies the lost writes of one run whose log entries are known."""
+    """Classifies lost writes whose epoch and log offset are known."""
 
     def __init__(self, facts: RunFacts, copies: Copies) -> None:
         self._facts = facts
@@ -177,7 +178,7 @@ class NodeEventClassifier:
         return first if first in earlier else followed
 
     def _guaranteed_ns(self, write: LedgerRow) -> int:
-        """Return the time after which new copies are not guaranteed. Only a degraded write has such a limit."""
+        """Return the time until which new copies count as guaranteed. Only a degraded write has such a limit."""
         if not (write.degraded and self._facts.contract.copies.degrades) or self._gained_full_guarantee(
             write
         ):
@@ -229,7 +230,7 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     gone: tuple[Copy, ...]
     """The copies on the guaranteed medium that a fault had destroyed."""
     guaranteed_ns: int
-    """Copies made after this time were not guaranteed."""
+    """Only copies made by this time count as guaranteed. It is FOREVER unless the write was degraded."""
     short: bool
     """Whether the write was acknowledged with too few copies."""
     precedent: Classification | None
@@ -242,7 +243,7 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
 
     @property
     def heard(self) -> frozenset[str]:
-        """The nodes whose logs were considered: the winner, and its voters or the nodes an operator compared."""
+        """The nodes whose logs were compared, by the election or by an operator. This includes the winner."""
         by_hand = self.election.cause is Cause.OPERATOR
         return frozenset({self.election.node, *self.compared, *(() if by_hand else self.election.heard)})
 
@@ -291,7 +292,7 @@ def _wrong_log(dropped: DroppedWrite) -> Classification | None:
     if election.node in holders:
         reason = f"{election.node} {verb} the write when it became primary of epoch {election.epoch}"
         return forbidden(ViolationKind.WINNER_HELD, reason + mistake)
-    who = f"the election of {election.node} for epoch {election.epoch} heard {names(holders)}, which"
+    who = f"the election of {election.node} for epoch {election.epoch} examined the log of {names(holders)}, which"
     if dropped.compared:
         compared = f"an operator compared the logs of {names(dropped.compared)}"
         who = f"{compared} and promoted {election.node} as the most advanced, but {names(holders)}"
@@ -326,7 +327,7 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
 
 def _describe_voters(dropped: DroppedWrite) -> str:
     heard = dropped.compared or dropped.election.heard
-    return f"the election for epoch {dropped.election.epoch} heard {names(heard)}, and none held the write"
+    return f"the election for epoch {dropped.election.epoch} compared {names(heard)}, and none held the write"
 
 
 def _without_holders(dropped: DroppedWrite) -> Classification:
@@ -341,7 +342,9 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         return disks_lied(dropped.contract, misled)
     missed = {copy.node for copy in expected}
     if missed == {dropped.election.gave_up_on} and Permit.GAVE_UP_ON_PRIMARY in dropped.contract.permits:
-        reason = f"{dropped.election.gave_up_on} still held the write, and the election proceeded without it"
+        reason = (
+            f"{dropped.election.gave_up_on} still held the write, but the election did not wait for that node"
+        )
         return permitted(Permit.GAVE_UP_ON_PRIMARY, reason)
     if missed and dropped.compared and missed.isdisjoint(dropped.compared):
         reason = f"{names(missed)} still held the write, and could not be reached when an operator promoted"
@@ -382,7 +385,8 @@ def disks_lost(contract: Contract, gone: tuple[Copy, ...]) -> Classification:
         if permit in contract.permits:
             holders = names({copy.node for copy in gone})
             return permitted(
-                permit, f"faults destroyed or damaged the disks of {holders}, and no other node held it"
+                permit,
+                f"faults destroyed or damaged the disks of {holders}, and no other node held the write",
             )
     return forbidden(
         ViolationKind.DISKS_LOST,

@@ -11,7 +11,7 @@ from harness.api import Elected, Permit
 
 
 class LossStatus(enum.StrEnum):
-    """Whether the system's contract (its declared guarantees) permits a loss. The most severe status is first."""
+    """Whether the system's contract (its declared guarantees) permits a loss, from most to least severe."""
 
     FORBIDDEN = "forbidden"
     UNPROVED = "unproved"
@@ -42,18 +42,18 @@ class Classification(Struct, frozen=True, kw_only=True):
     how: str = ""
     """The `ViolationKind` or the `Permit` as text. Losses with the same value are reported together."""
     holders: tuple[str, ...] = ()
-    """The nodes whose copies the election should have kept."""
+    """The nodes that had the write, and whose copies should have prevented the loss."""
     permit: Permit | None = None
     """The clause of the contract that permits the loss."""
     election: Elected | None = None
     """The election whose winner lacked the write."""
     copies: tuple[Copy, ...] = ()
-    """All copies that nodes reported."""
+    """All copies of the write that the nodes reported storing."""
     injections: tuple[int, ...] = ()
-    """The ids of the injections that explain the loss, with the main cause first."""
+    """The ids of the fault injections that explain the loss, with the main cause first."""
 
     def with_status(self, status: LossStatus, reason: str) -> "Classification":
-        """Return a copy with the same evidence, a new status and reason, and no `permit`."""
+        """Return this classification with a new status and reason, and with `permit` cleared."""
         return replace(self, status=status, permit=None, reason=reason)
 
 

@@ -2,8 +2,8 @@
 
 The decision uses the nodes' own reports of their logs (`by_node_events`) where possible, and otherwise only what
 is visible from outside (`black_box`). Both methods treat a planned switchover like a failover, which may lose
-writes in the mode `async`. In a switchover, however, the primary can wait for its successor to catch up, so
-`reclassify` then applies the contract's separate rule for switchovers.
+writes if replication is asynchronous. A switchover can avoid that loss by waiting for the new primary to catch up,
+so the contract has a separate rule for switchovers. `reclassify` applies that rule afterwards.
 """
 
 from collections import defaultdict
@@ -47,7 +47,8 @@ class LostElement(Struct, frozen=True):
 class LossClassifier:
     """Classifies the writes that are missing from the final state.
 
-    If a fault does not declare its effects, a loss is forbidden only if no possible effect would permit it.
+    A custom fault may not declare its effects (such as destroying a disk). A loss is then forbidden only if it
+    would be forbidden whatever the fault did.
     """
 
     def __init__(self, facts: RunFacts) -> None:
@@ -62,7 +63,7 @@ class LossClassifier:
         self._by_reports = NodeEventClassifier(facts, self.copies)
 
     def classify(self, rows: Iterable[int]) -> Iterator[LostElement]:
-        """Classify rows of `facts.ledger`. The results are ordered by epoch and offset, if those are known."""
+        """Classify the writes in these rows of `facts.ledger`. Yield them in log order, as far as it is known."""
         if guarantee := self._facts.run.guarantee:
             for lost in self._classify(rows):
                 reason = f"the scenario guarantees that {guarantee}; {lost.classification.reason}"
@@ -81,7 +82,7 @@ class LossClassifier:
             )
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
-        """Classify a write whose log entry is unknown."""
+        """Classify a write whose epoch and log offset are unknown."""
         found = self._classify_black_box(trace)
         return (
             self._allow_for_unknown_effects(found, self._at_worst.classify_trace(trace))
@@ -123,7 +124,8 @@ class LossClassifier:
         )
         found = rules(loss)
         if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.reads.stale_reads:
-            # A read of the primary may suggest an earlier loss. It is not proof, because the read may be stale.
+            # If a read from the primary lacked the write before the permitted cause, the write may have been lost
+            # earlier. That read may also have been stale, so the loss is only unproved.
             at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
             earlier = rules(BlackBoxLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
             if earlier.status is LossStatus.FORBIDDEN:
@@ -132,7 +134,9 @@ class LossClassifier:
                 )
         kept = found.status is LossStatus.PERMITTED and loss.at_final_cut()
         if kept and (loss.horizon_ns < kept.call_ns or rules(kept).status is not LossStatus.PERMITTED):
-            found = unproved(f"{kept.node} showed the write until the final power cut, which permits no loss")
+            found = unproved(
+                f"{kept.node} had the write until the final power cut, which must not lose writes"
+            )
         if found.status is LossStatus.FORBIDDEN and (
             nodes_with_faked_flushes := facts.nodes_with_faked_flushes(since_ns=loss.call_ns)
         ):
@@ -148,7 +152,11 @@ class LossClassifier:
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
     def _allow_for_forced_promotion(self, found: Classification, trace: WriteTrace) -> Classification:
-        """Change a violation to unproved if voters may not have known of writes made after a forced promotion."""
+        """Change a forbidden loss to unproved if the write was made after a forced promotion and was degraded.
+
+        A degraded write is acknowledged with fewer copies than usual. A forced promotion bypasses the voters, so
+        they may not know that such writes exist.
+        """
         forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
         if (
             forced
@@ -156,7 +164,7 @@ class LossClassifier:
             and found.how in (ViolationKind.HOLDER_UNHEARD, ViolationKind.COPY_REMAINED)
         ):
             reason = (
-                "an operator had forced a promotion, so no majority may have known of the degraded writes"
+                "an operator had forced a promotion, so the voters may not have known of the degraded writes"
             )
             return replace(found, status=LossStatus.UNPROVED, reason=reason, how=unproved(reason).how)
         return found

@@ -1,22 +1,22 @@
-"""Checks that each write had the guaranteed copies when it was acknowledged.
+"""Checks that each write was stored on as many nodes as the system guarantees before it was acknowledged.
 
 Too few copies are a violation even if nothing crashes. The evidence is the faults and the node events, which are
 the nodes' own reports of what they stored. The rules are:
 
-- A copy counts if its node had reported it by the time of the reply, even if a fault had destroyed it since.
-- An unreported copy did not exist, provided that the node's events are complete. A node emits its events in order
-  and before it acts, so any later event of the same process proves that they are complete.
-- A node had no copy if it was down, paused or partitioned away from the write's invocation until the reply.
+- A copy counts if its node reported it before the acknowledgement, even if a fault destroyed it in between.
+- A copy that was not reported did not exist, unless events may be missing. A process emits its events in order and
+  before it acts, so none are missing if a later event from the same process was received.
+- A node had no copy if it was down, paused or isolated from the write's invocation until its acknowledgement.
 - A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports.
 - Otherwise the copy is unknown. If the guarantee depends on unknown copies, the result is inconclusive.
-- A disk that fakes its flushes counts as having every write, because its node cannot detect the fault.
+- A disk that fakes its flushes counts as having every write, because the node is not to blame for that fault.
 - Some systems may *degrade*, that is, continue with fewer copies. An acknowledgement marked as degraded guarantees
   copies on the primary's disk and on the replicas that were in sync at some moment during the write.
-- If the system degrades without telling clients, any write after a fault guarantees only the primary's disk. A
-  stall or a partition that is much shorter than the system's timeouts does not count as such a fault.
+- If the system degrades without telling clients, only the primary's copy is guaranteed after the first fault.
+  Stalls and partitions that are much shorter than the system's timeouts are ignored for this rule.
 
-Without node events, this checker can prove that there were too few copies, but never that there were enough. A
-copy then also counts as missing if the replica had no network path on which to confirm it to the primary.
+Without node events, this checker can prove that there were too few copies, but never that there were enough. In
+that case, a replica's copy also counts as missing if a partition kept the replica from confirming it.
 """
 
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ from harness.api import (
 from harness.text import plural
 
 EXPLANATIONS = 10
-"""The number of acknowledgements that get an explanation. The others are only counted."""
+"""The maximum number of writes that are explained in detail. Further writes are only counted."""
 
 
 class CopiesAtAck(Checker):
@@ -137,6 +137,6 @@ def _explanation(facts: RunFacts, write: LedgerRow, holders: Holders) -> Iterato
         yield f"and in the memory of {names(holders.memory)}"
     for at_ns, node, medium in late_copies(facts, write, holders):
         delay_ms = (at_ns - returned_ns) / 1e6
-        yield f"{at(at_ns)}: {node} stored the write ({medium}), {delay_ms:.3f} ms after the answer"
+        yield f"{at(at_ns)}: {node} stored the write ({medium}), {delay_ms:.3f} ms after the acknowledgement"
     for node in sorted(holders.unknown):
         yield f"not known: the node events of {node} may be incomplete around that time"

@@ -72,8 +72,8 @@ def loss_diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> D
 def destroying_faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     """Return the faults that destroyed a copy of the write before its loss was certain.
 
-    Without node events, any node may have had a copy. The result then contains, for each node, the first fault
-    that destroyed its memory contents and the first fault that destroyed its disk.
+    Without node events, any node may have had a copy. The result then contains up to two faults per node: the
+    first that erased its memory, and the first that destroyed its disk.
     """
     by_ns = (_certain_ns(facts, lost) or FOREVER) + facts.tolerance_ns
     if copies := lost.classification.copies:
@@ -90,7 +90,7 @@ def destroying_faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
 def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injection | None:
     """Return the fault that destroyed the write's last copy, or None if a copy survived the faults.
 
-    Without node events, return the last fault that may have destroyed a copy before a later write survived.
+    Without node events, return the last fault that may have destroyed a copy before the next surviving write.
     """
     faults = destroying_faults(facts, lost)
     if copies := lost.classification.copies:
@@ -103,9 +103,9 @@ def _last_destroyer(facts: RunFacts, lost: LostElement, *, alone: bool) -> Injec
 
 
 def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
-    """Return when the loss first became evident: at an election, at a successor's write, or at the final read."""
+    """Return when the loss became evident: at an election, at a new primary's first write or at the final read."""
     if election := lost.classification.election:
-        return max(election.at_ns, lost.write.end_ns)  # a deposed primary acknowledges after the election
+        return max(election.at_ns, lost.write.end_ns)  # A deposed primary may acknowledge after the election.
     successor = None if lost.classification.copies else _successor(facts, lost)
     return successor.end_ns if successor else facts.read_ns(lost.write.key)
 
@@ -113,10 +113,10 @@ def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
 def _explained_by(
     found: Classification, ids: Sequence[int], *, reports: bool
 ) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
-    """Return the kinds of finding that could be the cause of these losses, and the writes that they must involve.
+    """Return the kinds of finding that could explain the lost writes `ids`, and those ids in groups.
 
-    If a write is in the log but not in the state, other checkers may see only some of the affected writes. It is
-    then enough that their finding involves one of them.
+    A finding explains the losses only if it involves a write from every group. Usually each write is its own
+    group. Writes that were logged but never applied share one group, because other checkers may see only some.
     """
     logs = ("retention", "truncation", "durability/unique-epochs")
     if found.status is not LossStatus.FORBIDDEN:
@@ -124,9 +124,10 @@ def _explained_by(
     if found.how == ViolationKind.NOT_IN_STATE:
         return ("durability/atomicity", "convergence", *logs), [ids]
     if found.how in (ViolationKind.VOTER_HELD, ViolationKind.WINNER_HELD):
-        # The election knew of a copy, so a shortage of copies cannot be the cause.
+        # A voter or the winner had the write, so it was not lost because it had too few copies.
         return logs, list(zip(ids))
-    copies = ("copies",) if reports else ()  # Without node events, `copies` detects only some missing copies.
+    # Without node events, the checker `copies` finds only some of the writes that had too few copies.
+    copies = ("copies",) if reports else ()
     return (*copies, *logs, *(() if found.election else ("convergence",))), list(zip(ids))
 
 
@@ -175,7 +176,7 @@ def _explain_dropped(
     won = f"At {at(election.at_ns)} {election.node} was {chosen}"
     match found.how:
         case ViolationKind.VOTER_HELD:
-            voted = "the operator had compared" if election.cause is Cause.OPERATOR else "voted for it"
+            voted = "the operator had also examined" if election.cause is Cause.OPERATOR else "voted for it"
             sentence = (
                 f"{won} although {_describe_log_gap(facts, election, found.holders[0])}, which {voted}."
             )
@@ -317,7 +318,7 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
     ids = {*lost.classification.injections, *(injection.id for injection in destroying_faults(facts, lost))}
     injections = [injection for injection in facts.run.injections if injection.id in ids]
     events = [
-        (lost.write.call_ns, f"called: {lost.write.element}"),
+        (lost.write.call_ns, f"invoked: {lost.write.element}"),
         (lost.write.end_ns, _describe_acknowledgement(facts, lost)),
     ]
     events += _copies(lost.classification.copies)
@@ -326,7 +327,7 @@ def loss_explanation(facts: RunFacts, lost: LostElement) -> Finding:
         events.append((lost.classification.election.at_ns, _election(lost.classification.election)))
     lines = [f"{at(time_ns)}: {text}" for time_ns, text in sorted(events, key=lambda event: event[0])]
     if not lost.classification.copies:
-        lines.append("the write's holders are unknown")
+        lines.append("it is unknown which nodes held the write")
     if (said := facts.ledger.gone.get(lost.write.key)) is not None:
         lines.append(
             f"in the end {facts.run.final_primary} reports that {lost.write.key} does not exist: {said}"
@@ -377,7 +378,7 @@ def _fault(injection: Injection) -> str:
 
 def _election(election: Elected) -> str:
     return (
-        f"{election.node} became primary of epoch {election.epoch} ({election.cause}), having heard "
+        f"{election.node} became primary of epoch {election.epoch} ({election.cause}) after comparing the logs of "
         f"{names(election.heard)}; its log ended with offset {election.log_offset} of epoch {election.log_epoch}"
     )
 

@@ -41,11 +41,11 @@ from harness.history.history import FAIL, INFO
 from harness.text import plural
 
 EXPLANATIONS = 10
-"""The number of findings of each kind. Further ones are only counted."""
+"""The maximum number of findings for each kind of violation. Further violations are only counted."""
 
 
 class _Damage(Struct, frozen=True):
-    """A corrupt value of `key`, which `what` describes. `read` is None if the final read showed it."""
+    """A corrupt value of `key`, described by `what`. `read` is the read that showed it (None: the final read)."""
 
     finding: Finding
     key: str
@@ -62,9 +62,9 @@ def integrity_violations(facts: RunFacts) -> Iterator[Finding]:
             "{} took effect after the client had reported a failure",
             _find_applied_failed_writes,
         ),
-        ("only-written-values", "reads showed {} that no client had made", _find_unwritten_values),
+        ("only-written-values", "reads showed {} that no client had issued", _find_unwritten_values),
         ("exactly-once", "{} took effect more than once", _find_duplicates),
-        ("atomicity", "{} of several keys took effect only in part", _find_partial_writes),
+        ("atomicity", "{} to several keys took effect only in part", _find_partial_writes),
         ("list-order", "reads of lists skipped or misplaced {}", _find_order_violations),
     ):
         if found := list(find(facts)):
@@ -100,7 +100,7 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
     for write in ledger.writes((ledger.outcome == FAIL) & ledger.present):
         finding = violation(
             f"{write.element} was refused, but is in the final state",
-            f"{at(write.call_ns)}: called; the system answered that the write failed",
+            f"{at(write.call_ns)}: invoked; the system answered that the write failed",
             f"the final state of {facts.run.final_primary} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
@@ -136,8 +136,8 @@ def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
 def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
     """Find operations with several writes of which only some survived.
 
-    The final state is fetched in several reads. An operation with an unknown outcome may take effect between two
-    of them, so it is not a violation if only the earlier read lacks its writes.
+    The final state is fetched in several reads, and an operation with an unknown outcome may take effect between
+    two of them. It is therefore not a violation if an earlier read lacks one write and a later read shows another.
     """
     ledger = facts.ledger
     if not len(ledger.id):
@@ -167,7 +167,7 @@ def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
 def _missed(
     reads: Mapping[str, Operation], present: Sequence[LedgerRow], missing: Sequence[LedgerRow]
 ) -> bool:
-    """Return whether one part was missing when another part was already present."""
+    """Return whether one of the `missing` writes was absent at a time when a `present` write was visible."""
     return any(
         reads[gone.key] is reads[seen.key] or reads[gone.key].call_ns >= (reads[seen.key].return_ns or 0)
         for gone in missing

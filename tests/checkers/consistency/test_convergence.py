@@ -120,7 +120,7 @@ def test_a_difference_only_in_writes_of_unknown_outcome_is_inconclusive():
     with_final_reads({"n1": SAME, "n2": {**SAME, "list-0": [1, 2, 3]}, "n3": SAME}, script=script)
     result = check(script)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert "by writes of unknown outcome only" in result_text(result)
+    assert "only in writes with an unknown outcome" in result_text(result)
 
 
 def test_a_write_of_unknown_outcome_hides_no_other_difference():

@@ -229,7 +229,7 @@ def test_a_cluster_must_end_its_degrading():
     assert result.verdict is Verdict.FAILED
     assert (
         result.summary
-        == "the primary did not return to full protection within 7 s after the faults were healed"
+        == "the primary did not return to full replication within 7 s after the faults were healed"
     )
 
 

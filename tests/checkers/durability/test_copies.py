@@ -37,7 +37,7 @@ def test_an_acknowledgement_before_the_primarys_flush_is_a_violation():
     result = check(script)
     assert result.verdict is Verdict.FAILED
     assert result.statistics == {"checked": 1, "short": 1, "unproved": 0}
-    assert "n1 stored the write (disk), 4.000 ms after the answer" in result_text(result)
+    assert "n1 stored the write (disk), 4.000 ms after the acknowledgement" in result_text(result)
 
 
 def test_the_copy_of_another_node_does_not_replace_the_primarys():

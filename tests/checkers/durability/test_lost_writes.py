@@ -153,7 +153,7 @@ def test_async_may_not_lose_a_write_held_by_a_node_that_the_election_heard():
     status, text, result = classify_loss(failover(Mode.ASYNC, on=("n1", "n3")))
     assert status == "forbidden"
     assert result.verdict is Verdict.FAILED
-    assert "heard n3, which had the write" in text
+    assert "examined the log of n3, which had the write" in text
 
 
 def test_async_may_lose_a_write_held_only_by_nodes_that_the_election_did_not_hear():
@@ -481,7 +481,7 @@ def test_a_copy_truncated_after_a_wrong_election_permits_no_loss():
     script.final("n1", {"list-0": [0]})
     status, text, _ = classify_loss(script, "n1")
     assert status == "forbidden"
-    assert "the election of n3 for epoch 2 heard n2" in text
+    assert "the election of n3 for epoch 2 examined the log of n2" in text
 
 
 # semi_sync_memory
@@ -786,13 +786,13 @@ def test_the_explanation_of_a_loss_is_in_time_order():
     lines = text.splitlines()
     start = next(index for index, line in enumerate(lines) if "list-0=1 was acknowledged and is lost" in line)
     assert lines[start + 1 : start + 7] == [
-        "0.200 s: called: list-0=1",
+        "0.200 s: invoked: list-0=1",
         "0.201 s: n1 held the write on disk",
         "0.201 s: acknowledged by n1 as offset 3 of epoch 1",
         "0.400 s: injection 1: kill of n1, until 0.900 s",
-        "0.500 s: n2 became primary of epoch 2 (election), having heard n2, n3; "
+        "0.500 s: n2 became primary of epoch 2 (election) after comparing the logs of n2, n3; "
         "its log ended with offset 2 of epoch 1",
-        "permitted: after a failover to n2: the election for epoch 2 heard n2, n3, and none held the write "
+        "permitted: after a failover to n2: the election for epoch 2 compared n2, n3, and none held the write "
         "(clause failover_suffix)",
     ]
 

@@ -1,6 +1,7 @@
 """Base classes and helper functions for the built-in faults.
 
-A crash point is a chosen step, such as a write or a flush, that a server takes before it acknowledges a write.
+A *crash point* is a step in a server's handling of a write, such as a flush, at which a fault crashes the server.
+Injecting or healing a fault returns *evidence*, which is an observation that shows whether the action worked.
 """
 
 from abc import abstractmethod
@@ -32,7 +33,7 @@ from harness.text import first_few
 class Downtime:
     """Tracks the nodes that one injection keeps down, and restarts them when the fault is healed.
 
-    Call `begin`, take the node down, and then call `confirm`. `end` is safe to call at any time, and to retry.
+    Call `begin`, take the node down, and then call `confirm`. `end` may be called at any time, even repeatedly.
     """
 
     def __init__(self) -> None:
@@ -48,7 +49,7 @@ class Downtime:
             self._held.add(name)
 
     def confirm(self, name: str, *, emptied: bool = True) -> None:
-        """Record that the injection is complete on a node. Pass `emptied=False` if the server may still run."""
+        """Record that the node has been taken down. Pass `emptied=False` if its server may still be running."""
         self._emptied[name] = emptied
 
     async def end(self, world: World, name: str) -> Evidence:
@@ -65,7 +66,7 @@ class Downtime:
             await machine.kill()  # the injection was interrupted, so only some processes may have been killed
         again = "" if await database_pids(world.system, machine) else " again"
         if not again and self._emptied.get(name):
-            # The server is dead, so any process found here is a leftover command of the system's adapter.
+            # The server was killed, so these processes must be leftover commands that Acked ran on the node.
             await database_pids(world.system, machine, kill=True)
             again = " again"
         self._held.discard(name)
@@ -85,7 +86,7 @@ class Downtime:
 
 
 async def ensure_running(world: World, name: str, *, on: str = "") -> Evidence:
-    """Start the server on a node unless it is running. `on` describes the disk, for the text of the evidence."""
+    """Start a node's server unless it is running. `on` is a phrase for the evidence, such as "a blank disk"."""
     if await database_pids(world.system, world.machine(name)):
         return Evidence(what=f"{name} runs", shown=True)
     downtime = Downtime()
@@ -96,7 +97,7 @@ async def ensure_running(world: World, name: str, *, on: str = "") -> Evidence:
 
 
 def listing(pids: list[int]) -> str:
-    """Format up to five process ids for the text of evidence."""
+    """Format up to five process ids for a message."""
     return f"{'pids' if len(pids) > 1 else 'pid'} {first_few(pids, 5)}"
 
 
@@ -153,13 +154,15 @@ class CrashOptions(Options, frozen=True):
 
     at: Annotated[
         Point | None,
-        Meta(description="crash the target at this step of its work (local and sim backends only)"),
+        Meta(
+            description="the step, such as a flush, at which the target crashes (local and sim backends only)"
+        ),
     ] = None
-    count: Annotated[int, Meta(ge=1, description="crash at this occurrence of the step")] = 1
+    count: Annotated[int, Meta(ge=1, description="crash when the step occurs for the Nth time")] = 1
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
-        """Crash a machine at the crash point, and return the killed pids (empty if it was never reached)."""
+        """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
         assert self.at is not None, "the options name a step"
         target = as_capability(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # a process can have only one tracer
@@ -171,7 +174,7 @@ class CrashOptions(Options, frozen=True):
 
 
 def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | None:
-    """Return `checked`, the parsed form of `options`, or None if the options select no crash point.
+    """Return `checked` if it selects a crash point, and None otherwise. `checked` is the parsed form of `options`.
 
     Raises SettingError if `count` or `within_s` is given without `at`.
     """

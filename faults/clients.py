@@ -27,9 +27,9 @@ from harness.text import plural
 class PinClients(Fault):
     """Makes every fourth client send its writes to the target, whatever the target's role.
 
-    While the fault lasts, Acked's operator (its stand-in for failover tooling) cannot reach the target. A primary
-    that is replaced therefore keeps running, and restarts in its old role. When the fault is healed, the operator
-    stops the old primary and lets it rejoin.
+    Some systems rely on external failover tooling, which Acked simulates with its *operator*. While the fault
+    lasts, the operator cannot reach the target. If the target is a primary and is replaced, it therefore keeps
+    acting as a primary, even after a restart. When the fault is healed, the operator stops it and lets it rejoin.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -41,7 +41,7 @@ class PinClients(Fault):
 
     @property
     def effects(self) -> Collection[Effect]:  # type: ignore[override]
-        """Declare `UNFENCED` if the system relies on Acked's operator to stop an old primary."""
+        """The fault's effects. They include `UNFENCED` if only Acked's operator can stop an old primary."""
         operated = self._system is not None and ReplicaGroup.of(self._system)
         return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
 
@@ -75,7 +75,7 @@ async def _release(world: World, name: str) -> Evidence:
     stopped = f"Acked's operator stopped the old primary {name}"
     if group := ReplicaGroup.of(world.system):
         if await group.take_back(name):
-            return Evidence(what=f"{stopped}, which is cloned from {group.primary}, not rewound", shown=True)
+            return Evidence(what=f"{stopped} and is rebuilding it as a clone of {group.primary}", shown=True)
     elif world.system.contract().failover.kind is Failover.MANUAL and await _has_competing_primary(
         world, name
     ):
@@ -83,9 +83,7 @@ async def _release(world: World, name: str) -> Evidence:
         await downtime.begin(world, name)
         await as_capability(world.machine(name), Killable).kill()
         evidence = await downtime.end(world, name)
-        return Evidence(
-            what=f"{stopped}, and left its data to the system; {evidence.what}", shown=evidence.shown
-        )
+        return Evidence(what=f"{stopped} and kept its data unchanged; {evidence.what}", shown=evidence.shown)
     return Evidence(what=f"clients are no longer pinned to {name}", shown=True)
 
 

@@ -1,8 +1,8 @@
 """Checks that every acknowledged write survived, unless the system's contract (its guarantees) permits the loss.
 
-A write is lost if it was acknowledged, its key was read from the primary at the end of the run, and that read
-lacks it. `checkers.durability.classifier` classifies each loss, and `checkers.durability.integrity` finds corrupt
-data.
+A write is lost if it was acknowledged but is missing when its key is read from the primary at the end of the run.
+`checkers.durability.classifier` decides whether each loss is permitted. The checker also reports corrupt data and
+reused epoch numbers (an epoch is Raft's term).
 
 The result is inconclusive if no write was acknowledged, or if the final state could not be read.
 """
@@ -130,7 +130,7 @@ def _find_missing_evidence(facts: RunFacts) -> Iterator[Finding]:
         yield inconclusive_finding("no write was acknowledged: the run proves nothing")
     elif final_primary is None:
         if facts.run.guarantee or not facts.run.left_down:
-            yield inconclusive_finding("no primary survived whose state could be read")
+            yield inconclusive_finding("there was no primary at the end whose state could be read")
     elif unread := ledger.operations(acknowledged & ~ledger.covered):
         title = (
             f"the final reads of {final_primary} left out the keys of {plural(unread, 'acknowledged write')}"
@@ -154,7 +154,7 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
             f"{statistics[status]} {status}" for status in LossStatus if statistics[status]
         )
         if not run.reports:
-            summary += ", by roles and faults alone, since the system does not report its copies"
+            summary += " (classified only from roles and faults, because nodes do not report their copies)"
     return summary
 
 
@@ -174,7 +174,7 @@ def _summarize_other_violations(others: Sequence[Finding]) -> str:
 
 
 EXPLANATIONS = 10
-"""The number of losses that get an explanation. The others are only counted."""
+"""The maximum number of lost writes that are explained in detail. The others are only counted."""
 
 
 class _LossGroup:
@@ -193,12 +193,12 @@ class LossTotals:
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        """For each injection, when the first and the last write that it caused to be lost were acknowledged."""
+        """Maps an injection's id to the earliest and latest acknowledgement among the writes lost to it."""
         for loss in losses:
             self._add(loss)
 
     def counts(self) -> dict[str, int]:
-        """Count the lost operations. One that wrote several values counts once, under its most severe status."""
+        """Count lost operations by status. An operation with several lost values has their most severe status."""
         counts, counted = {}, np.zeros(0, np.int64)
         for status in LossStatus:
             ids = np.concatenate((counted, *(group.ids for group in self._with(status))))
@@ -209,8 +209,8 @@ class LossTotals:
     def rpo(self) -> dict[str, Any]:
         """Return the measured RPO in operations, bytes and seconds.
 
-        The RPO in seconds is the time from the acknowledgement of the oldest lost write to the fault that caused
-        the loss. If the primary kept acknowledging writes during the fault, it extends to the last lost one.
+        The RPO in seconds starts at the acknowledgement of the oldest lost write. It ends at the start of the
+        fault that caused the loss, or at the acknowledgement of the newest lost write if that is later.
         """
         ages = [
             max(self._began[injection], last) - first
@@ -229,9 +229,9 @@ class LossTotals:
         *,
         what: str,
     ) -> Iterator[Finding]:
-        """Yield full explanations of the most severe losses, and list the rest by offset under the title `what`.
+        """Yield a detailed finding for each of the most severe losses, and a summary of the rest of each group.
 
-        `diagnose` gets the first loss of each group, and the ids of the group's operations.
+        `what` is used in the title of a summary. `diagnose` receives a group's first loss and its operation ids.
         """
         left = EXPLANATIONS
         for status in LossStatus:

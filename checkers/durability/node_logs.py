@@ -2,19 +2,18 @@
 
 `Retention` checks that a restarted node still has every entry that it reported as durable. A missing entry is a
 violation even if other copies prevented a loss in this run. Entries may be missing only if the node truncated
-them, has a new disk (a new identity), or has a disk that faked flushes or was damaged. After a flipped bit, the
-node must refuse to start rather than drop entries. If the power also failed, the node cannot distinguish damaged
-last entries from a torn write, so it may drop them.
+them, or if its disk was replaced, was damaged, or faked its flushes. A single flipped bit does not permit missing
+entries, because the node should detect it and refuse to start. The exception is a flipped bit combined with a
+power failure, which the node may mistake for a torn write at the end of its log.
 
-A node may refuse to use its disk only if a fault damaged the disk. Any other refusal is a violation, unless
-something outside the run may have caused the damage. The result is therefore inconclusive if other programs can
-write to the disk, or if the node's process had exited unexpectedly on a real machine.
+A node may reject its disk as corrupt only if a fault damaged the disk. Any other rejection is a violation, but
+the result is inconclusive if something outside the test may have damaged the disk. That is possible on a real
+machine if other programs can write to the disk, or if the node's process exited unexpectedly.
 
-`Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrongly truncated
-entry is usually fetched again a moment later, and is lost only if the primary crashes in between, so the
-truncation itself counts as the violation. Truncations are compared with the log that the primary had at its
-election (see `checkers.evidence.epochs`). They are not compared with the final state, because a second failover
-can bring an entry back.
+`Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrong truncation
+rarely loses a write, because the node soon fetches the entry again. It is still a violation, because a crash of
+the primary at that moment could lose the write. Each truncation is compared with the log that the primary had at
+its election. The final state is unsuitable for this, because a later failover can restore a truncated entry.
 
 Both checkers rely on the events that nodes report. Installing a snapshot counts as truncating the entries that the
 snapshot lacks. Compaction, a new disk and a power failure do not count as truncations.
@@ -78,7 +77,7 @@ class Retention(Checker):
             return not_applicable(self.name, "no node restarted")
         if not findings:
             return result_of(self.name, f"all durable entries survived {restarts}")
-        return result_of(self.name, f"of {restarts}, {len(findings)} lost durable entries", findings)
+        return result_of(self.name, f"durable entries were lost in {len(findings)} of {restarts}", findings)
 
 
 class _DurableLog:
@@ -97,7 +96,7 @@ class _DurableLog:
         ]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
-        """Tuples of (epoch, first offset, last offset, time of the event), sorted by offset and disjoint."""
+        """Tuples of (epoch, first offset, last offset, time reported). The ranges are sorted and disjoint."""
 
     def store(self, event: Stored) -> None:
         if event.medium is Medium.DISK and (not self._ranges or self._end() < (event.epoch, event.last)):
@@ -191,7 +190,6 @@ class _DurableLog:
                 self._ranges.append((epoch, begin, first - 1, at_ns))
 
     def _may_forget(self, at_ns: int) -> bool:
-        """Return whether faults permit the loss of durable entries."""
         if self._faults_with(at_ns, (Effect.DISK_DAMAGED, Effect.FLUSHES_LIED)):
             return True
         flips = self._faults_with(at_ns, (Effect.BIT_FLIPPED,))
@@ -233,7 +231,7 @@ class Truncation(Checker):
         wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)
         summary = (
             f"of {plural(len(truncations), 'truncation')}, "
-            f"{wrong or 'none'} removed what the current primary held"
+            f"{wrong or 'none'} removed entries that the current primary had"
         )
         if unproved := len(findings) - wrong:
             summary += f"; {unproved} inconclusive"
@@ -242,7 +240,6 @@ class Truncation(Checker):
 
 
 def _check_truncation(facts: RunFacts, truncation: Truncated) -> Finding | None:
-    """Return a finding if the truncation is wrong, or may be wrong."""
     ledger, reach = facts.ledger, _reach(facts.lineage, truncation)
     last = truncation.last if reach is None else min(truncation.last, reach)
     if last < truncation.first:
@@ -299,7 +296,7 @@ def _describe_truncation(truncation: Truncated) -> str:
 
 
 def _reach(lineage: Lineage, truncation: Truncated) -> int | None:
-    """Return the last offset of the truncated epoch in the new primary's log, or None if it is unknown."""
+    """Return the last offset that the new primary's log has from the truncated entries' epoch, if it is known."""
     ambiguous = min((lineage.reliable_below, *(first.epoch for first, _ in lineage.rivals)))
     if (
         truncation.follows is None

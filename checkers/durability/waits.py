@@ -1,11 +1,11 @@
 """Measures which copies the system waits for before it acknowledges a write.
 
-This checker never reports a violation. It analyzes the *probe*, a run in which `acked verify` stalls the flushes
-or blocks the links of one set of nodes at a time. This module calls both a *stall*.
+This checker never reports a violation. It analyzes the *probe*, a run in which `acked verify` repeatedly *stalls*
+a set of nodes, by blocking either their flushes or their network links. For each set, it concludes as follows:
 
-- The system does not wait for a set of nodes if even one write is invoked and acknowledged during a stall.
-- The system waits for the set if no write is acknowledged during its stalls, writes are blocked in at least two
-  stalls for several times their usual latency, and one of those writes is acknowledged afterward.
+- The system does not wait for the set if even one write is both invoked and acknowledged during a stall.
+- The system waits for the set if no write is acknowledged during any stall, at least two stalls block writes for
+  several times their usual latency, and a blocked write is acknowledged after its stall ends.
 - In any other case, there is no measurement.
 """
 
@@ -36,10 +36,10 @@ from harness.api import (
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 
 SLOWER = 3
-"""A stall must last at least this many times the median latency of a write."""
+"""A write counts as blocked if a stall delays it by at least this many times the median latency."""
 
 STALLS = 2
-"""The number of stalls that must delay writes. One is not enough, because the host may have frozen during it."""
+"""The number of stalls that must block writes. A single delay could be a coincidental freeze of the host."""
 
 
 class Waits(Checker):
@@ -56,7 +56,7 @@ class Waits(Checker):
         found = measure(run)
         missed = (each for each in found.copies if each.state == "missed")
         findings = [
-            inconclusive_finding(f"the probe missed its precondition for {each.copy}: {each.evidence}")
+            inconclusive_finding(f"the probe could not measure {each.copy}: {each.evidence}")
             for each in missed
         ]
         statistics = {"measurement": msgspec.json.decode(msgspec.json.encode(found))}
@@ -73,7 +73,7 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
     short: bool
     """Whether one of those writes had too few copies."""
     ignored: bool
-    """Whether an acknowledgement was ignored because it came from another primary or was marked as degraded."""
+    """Whether a write acknowledged during a stall was ignored, because a failover or a timeout may explain it."""
 
 
 def measure(run: RecordedRun) -> Measurement:
@@ -171,14 +171,17 @@ def _stall(injection: Injection) -> tuple[Copy, int, int] | None:
 
 
 def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
-    """Return the writes that the expected primary acknowledged. For replica copies, omit degraded writes."""
+    """Return the writes that the expected primary acknowledged.
+
+    If replicas were stalled, omit the writes that the primary marked as having fewer copies than usual.
+    """
     ledger = facts.ledger
     regular: Mask = np.array([*(node == injection.primary for node in ledger.nodes), True])[ledger.node]
     return regular if copy is Copy.PRIMARY_DISK else regular & ~ledger.degraded
 
 
 def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
-    """Measure whether writes wait for the primary's disk. A larger set, if any, also includes replicas."""
+    """Measure whether writes wait for the primary's disk. `sets` is sorted by size and may include replicas."""
     if sets and sets[-1].passed:
         return _with_measurement(unmeasured, 0, "does NOT wait", sets[-1])
     if sets and sets[0].waits and len(sets[0].nodes) == 1:
@@ -218,7 +221,7 @@ def _with_measurement(
 def _compare_with_guarantee(
     found: MeasuredCopy, unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
 ) -> MeasuredCopy:
-    """Mark the guarantee as broken only if the checker `copies` proves that this particular copy was missing."""
+    """Set the state of a measurement. It is "broken" only if a write provably lacked this type of copy."""
     fewer = found.measured is not None and found.measured < found.guaranteed
     spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.guaranteed
     for stalled in reversed(sets):

@@ -1,4 +1,8 @@
-"""Finds reads that contradict the final state. An *element* is one value written to one key."""
+"""Finds reads that contradict the final state, which is the data read from the primary at the end of the run.
+
+An *element* is one value written to one key. A `get` is a read from the primary, and a `peek` is a read from a
+node that the client chooses.
+"""
 
 from array import array
 from collections import defaultdict
@@ -32,8 +36,8 @@ class ReadSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def read(self) -> str:
-        """A phrase such as "a read of n1", for use in a message."""
-        return "a read" if self.node is None else f"a read of {self.node}"
+        """A phrase such as "a read from n1", for use in a message."""
+        return "a read" if self.node is None else f"a read from {self.node}"
 
     def __str__(self) -> str:
         where = "" if self.node is None else f" on {self.node}"
@@ -41,12 +45,13 @@ class ReadSummary(Struct, frozen=True, kw_only=True):
 
 
 class OrderViolation(Struct, frozen=True, kw_only=True):
-    """A read of a list that showed `second` before `first`, or without `first`, contrary to the final list."""
+    """A read that contradicts the final order of a list, in which `first` precedes `second`."""
 
     key: str
     first: int
     second: int
     missing: bool
+    """True if the read showed `second` without `first`, and False if it showed them in reverse order."""
     read_summary: ReadSummary
 
 
@@ -55,13 +60,13 @@ class AnomalousReads:
 
     def __init__(self, run: RecordedRun) -> None:
         self.absent: dict[Element, ReadSummary] = {}
-        """The first read of each element that is missing from the final state."""
+        """Maps each element that was read but is missing from the final state to the first read that showed it."""
         self.last_shown: dict[Element, dict[str, int]] = {}
         """For each `absent` element and each node, when the last read that showed the element was invoked."""
         self.reads: dict[tuple[str, str], list[ReadSummary]] = defaultdict(list)
-        """The reads that a primary may have answered, by node and key. Only keys with a missing write appear."""
+        """The reads that a primary may have answered, by node and key. Only keys that lack a write appear."""
         self.any_shown = False
-        """Whether a read showed an element before the clients stopped."""
+        """Whether any read returned an element while the workload was still running."""
         self.saw_absent = array("q")
         """The ids of all reads that showed an `absent` element."""
         self.refused: dict[Element, ReadSummary] = {}
@@ -135,9 +140,9 @@ def _record_first_read(
 class _Order:
     """Finds reads of lists that certainly contradict the final list.
 
-    Two acknowledged appends that survive must keep their order. However, a client may have sent the same append to
-    both an old and a new primary, which can order it differently. After a failover, the order is therefore checked
-    only if every readable write had enough copies to survive.
+    Two acknowledged appends that survive must keep their order. However, a client may retry an append on a new
+    primary, where it can get a different position in the list. If the primary may have changed, the order is
+    therefore checked only if the system never lets clients read a write that a failover could lose.
     """
 
     def __init__(self, facts: RunFacts) -> None:
@@ -145,7 +150,7 @@ class _Order:
         self._order_is_checked = not facts.primary_may_change or _shows_only_what_survives(facts)
 
     def contradiction(self, key: str, values: Sequence[int], read: Operation) -> OrderViolation | None:
-        """Return how a read of a list contradicts the final one, or None if that is not certain."""
+        """Return how a read contradicts the final list, or None if no contradiction is certain."""
         final = self._ledger.final.get(key)
         if not self._order_is_checked or final is None or key not in self._ledger.lists:
             return None

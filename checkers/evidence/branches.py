@@ -1,8 +1,8 @@
 """Finds the transactions that belong to a branch of the log that a failover discarded.
 
-If a failover loses writes, the log forks into a discarded and a surviving branch. Reads of the two may contradict
-each other even if transactions are correctly isolated. Isolation is therefore checked only on the surviving
-branch, including everything before the fork. The checkers `durability` and `dirty-read` report the lost writes.
+If a failover loses writes, the log forks into a discarded and a surviving branch. Reads from different branches
+may contradict each other even if transactions are correctly isolated. Isolation is therefore checked only on the
+surviving branch, including everything before the fork. Other checkers report the lost writes.
 """
 
 from msgspec import Struct
@@ -25,10 +25,7 @@ class LostBranches(Struct, frozen=True):
 
 
 def lost_branches(run: RecordedRun) -> LostBranches:
-    """Find the operations that wrote or read a lost value, or whose result came from a discarded log entry.
-
-    An operation that read only surviving values saw a state from before the fork, whichever node answered.
-    """
+    """Find the operations that wrote or read a lost value, or whose result came from a discarded log entry."""
     facts = RunFacts(run)
     ledger = facts.ledger
     gone = ledger.covered & ~ledger.present & (ledger.outcome != FAIL)
@@ -48,10 +45,10 @@ def lost_branches(run: RecordedRun) -> LostBranches:
 
 
 def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
-    """Return whether the answer may come from a log entry that the final primary lacks.
+    """Return whether an operation's result may come from a log entry that the final primary lacks.
 
-    The final values alone do not show this, because a client may have sent one write to the primaries of both
-    branches. A `get` has no log entry. It belongs to the surviving branch if it shows a prefix of the final list.
+    A write's value can survive although its entry was discarded, if the client retried it on the new primary.
+    A `get` has no log entry, so it belongs to the surviving branch if it read a prefix of the key's final list.
     """
     if operation.epoch is None or not facts.run.reports:
         return False

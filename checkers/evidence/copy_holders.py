@@ -1,10 +1,10 @@
 """Finds the nodes that had a copy of each write when it was acknowledged, and decides whether they were enough.
 
-At the acknowledgement, a node's copy is on disk, in memory, absent or unknown. The evidence is the faults and the
-node events, which are the nodes' own reports of what they stored. `checkers.durability.copies` lists the rules.
-A *degraded* acknowledgement is one that a primary sent while it was running with fewer copies than usual.
+When a write is acknowledged, each node's copy is on disk, in memory, absent or unknown. This is inferred from
+the injected faults and from the node events, which are the nodes' own reports of what they stored. A *degraded*
+acknowledgement is one that a primary sent while it was running with fewer copies than usual.
 
-A write can travel over any path of open links, including a path through a witness, but not through a client.
+A write can travel over any path of open links, including a path through a witness node, but not through a client.
 """
 
 from bisect import bisect_right
@@ -30,7 +30,7 @@ class _Interval(Struct, frozen=True, kw_only=True):
     """The state of the network and the nodes during an interval in which no fault begins or ends."""
 
     closed: frozenset[Link]
-    """The links that are blocked or lead to a killed node. The sockets of a paused node still accept data."""
+    """The links that are blocked or lead to a killed node. Links to a paused node stay open and buffer data."""
     down: Nodes
     """The nodes that are killed or paused."""
     wiped: Nodes
@@ -76,13 +76,13 @@ class Reachability:
     def reached(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
         """Return the nodes that a write sent to `origin` at `since_ns` may have reached by `until_ns`.
 
-        The result may be too large but is never too small, so it is safe to base a violation on it. A link counts
-        as open if it was open at any moment, and a node counts as up if it was up at any moment.
+        The result may include extra nodes but never omits one, which avoids false reports of missing copies. A
+        link counts as open if it was open at any moment, and a node counts as up if it was up at any moment.
         """
         return self._between(origin, self._index(since_ns), self._index(until_ns))
 
     def confirmed(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
-        """Return the nodes of `reached` from which a confirmation could also get back to `origin`."""
+        """Return the nodes that the write may have reached and that could also have replied to `origin`."""
         reached = self.reached(origin, since_ns, until_ns)
         return frozenset(node for node in reached if origin in self.reached(node, since_ns, until_ns))
 
@@ -91,8 +91,8 @@ class Reachability:
     ) -> Nodes:
         """Return the nodes that may, at `until_ns`, still have a write that was sent to `origin` at `since_ns`.
 
-        Faults destroy copies, and running nodes replicate their copies. The nodes in `without` never received a
-        copy. An `origin` of None means any node.
+        This assumes that running nodes replicate the write until a fault destroys their copy. The nodes in
+        `without` are assumed never to receive it. An `origin` of None means any node.
         """
         return self._spread(origin, self._index(since_ns), self._index(until_ns), without)
 
@@ -113,7 +113,7 @@ class Reachability:
         for each in self._intervals[first : last + 1]:
             gone = each.wiped
             if self._contract.copies.replica_storage is Medium.MEMORY and origin:
-                # Only the primary is certain to have flushed.
+                # In this mode replicas need not flush, so a power failure destroys every copy but the primary's.
                 gone |= each.powerless - {origin}
             held |= _descendants(held - each.down - gone, self._machines - gone, each.closed) & data
             held -= gone
@@ -122,7 +122,7 @@ class Reachability:
 
 @cache
 def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
-    """Return the sources, and the nodes to which a path of open links leads from them."""
+    """Return `sources` and all nodes that they can reach over open links."""
     links = [link for link in permutations(nodes | sources, 2) if link not in closed]
     near = sources.union(to for origin, to in links if origin in sources)
     if all(to in near for origin, to in links if origin in near):  # Avoids a slow import in most runs.
@@ -134,7 +134,10 @@ def _descendants(sources: Nodes, nodes: Nodes, closed: Iterable[Link]) -> Nodes:
 
 
 InSyncSets = tuple[frozenset[str], ...]
-"""The sets of replicas that were in sync during a degraded write. The primary and one whole set must have it."""
+"""The successive sets of in-sync replicas during a degraded write.
+
+The write must be on the primary and on every member of at least one of these sets.
+"""
 
 _DISK, _MEMORY, _UNKNOWN, _UNFLUSHED = 1, 2, 4, 8
 
@@ -175,7 +178,7 @@ class Holders(Struct, frozen=True, kw_only=True):
 
 
 class Copies(Struct, frozen=True, kw_only=True):
-    """The copies of all acknowledged writes. Each array has one item for each row of `RunFacts.ledger`."""
+    """The copies of all acknowledged writes. Each array has an item for each row of the table of all writes."""
 
     traced: Mask
     """The acknowledged rows whose reply gave an epoch and an offset."""
@@ -196,7 +199,7 @@ class Copies(Struct, frozen=True, kw_only=True):
 
 
 def count_copies(facts: RunFacts) -> Copies:
-    """Return the copies of every acknowledged write. The result is cached. O(n log n) in rows and node events."""
+    """Return the copies of every acknowledged write. The result is cached."""
     return facts.run.derived(_copies)
 
 
@@ -235,9 +238,9 @@ def _copies(run: RecordedRun) -> Copies:
 def holder_sets(
     facts: RunFacts, node: str | None, call_ns: int, until_ns: int, *, degraded: bool
 ) -> tuple[tuple[str, Nodes], ...]:
-    """Return the smallest sets of nodes that a write could reach in time and that satisfy the guarantee.
+    """Return the smallest sets of nodes that satisfy the guarantee and that a write could reach by `until_ns`.
 
-    Each set is paired with its primary, which is `node` unless the primary is unknown.
+    Each set is paired with the node that may have received the write as primary. This is normally `node`.
     """
     contract, reach = facts.contract, facts.run.derived(Reachability)
     copies, members = (1, ()) if degraded else (contract.copies.count, contract.copies.required_nodes)
@@ -252,7 +255,10 @@ def holder_sets(
 
 
 def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
-    """Return the nodes that may have received a write first. A promoted node may have inherited the write."""
+    """Return the nodes that may have received a write first.
+
+    If `node` was promoted during the write, it may have replicated the write from any former primary.
+    """
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
         each.node == node and each.from_ns <= until_ns and each.until_ns >= call_ns for each in promotions
@@ -263,8 +269,8 @@ def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns:
 def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """Return the nodes that each write could reach before its reply, as indexes into a list of node sets.
 
-    Without node events, a node counts only if its confirmation could also reach the primary. If several nodes may
-    have received the write first, the choice that is most favorable to the system is used.
+    If the system has no node events, a node counts only if it could also reply to the primary. If several nodes
+    may have received the write first, assume the one from which the write could get the most useful copies.
     """
     ledger, reach = facts.ledger, facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
@@ -291,7 +297,7 @@ def _rank(contract: Contract, unflushed: Nodes, nodes: Nodes) -> tuple[bool, boo
 
 
 def _state(facts: RunFacts, rows: Ints, node: str, traced: Mask, reached: Mask) -> Ints:
-    """Return the state of one node's copy of each row at its acknowledgement, as bits."""
+    """Return bit flags for the state of `node`'s copy of each write when the write was acknowledged."""
     call, returned = facts.ledger.call_ns[rows], facts.ledger.return_ns[rows] + facts.tolerance_ns
     on_disk = _first_report(facts, rows, node, Medium.DISK) <= returned
     in_memory = _first_report(facts, rows, node, Medium.MEMORY) <= returned
@@ -385,7 +391,7 @@ def _holders(states: Mapping[str, Ints], row: int, primary: str | None, in_sync_
 
 
 def _distinct(columns: Sequence[Ints], length: int) -> tuple[list[int], Ints]:
-    """Deduplicate the rows of a table. Return where each distinct row first occurs, and a number for each row."""
+    """Deduplicate a table. Return the first index of each distinct row, and each row's index into that list."""
     first, code = np.zeros(min(length, 1), np.int64), np.zeros(length, np.int64)
     for column in columns if length else ():
         combined = code * (int(column.max()) + 1) + column

@@ -1,7 +1,8 @@
 """Computes the lifetime of each copy of a log entry: when a node stored it, where, and what destroyed it.
 
-A copy exists from the moment its node reports it in a node event until a fault or a truncation destroys it. A
-restart with a shorter log does not end a copy's lifetime, because the node should have kept every flushed entry.
+A copy exists from the moment a node reports that it stored the entry until a fault or a truncation destroys it.
+If a node merely restarts without a flushed entry, the copy still counts as existing, because the node was required
+to keep it. An entry is identified by its epoch (Raft's term) and its offset.
 """
 
 import enum
@@ -51,7 +52,7 @@ class Copy(Struct, frozen=True, kw_only=True):
 
 
 class _Incident(Struct, frozen=True, kw_only=True):
-    """A truncation or fault that may destroy copies. `until` is the index of the last node event before it."""
+    """A truncation or fault that may destroy copies. `until` is its position in the run's list of node events."""
 
     loss: CopyLoss
     from_ns: int
@@ -62,7 +63,7 @@ class _Incident(Struct, frozen=True, kw_only=True):
 
 
 def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Copy, ...]]:
-    """Return the copies of each entry of `epoch` at the sorted `offsets`, ordered by node and time."""
+    """Return, for each of the sorted `offsets` in `epoch`, the copies of that entry, ordered by node and time."""
     found: list[list[Copy]] = [[] for _ in range(len(offsets))]
     for node in facts.reports.nodes:
         for index, copy in _copies_on_node(facts, node, epoch, offsets):
@@ -71,7 +72,7 @@ def copy_lifetimes(facts: RunFacts, epoch: int, offsets: Ints) -> list[tuple[Cop
 
 
 def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> Iterator[tuple[int, Copy]]:
-    """Yield each of the node's copies, together with the index of its offset."""
+    """Yield pairs of an index into `offsets` and a copy of that entry on `node`."""
     numbers = offsets.tolist()
     memory, disk = [NEVER] * len(numbers), [NEVER] * len(numbers)
     after = -1
@@ -102,8 +103,8 @@ def _copies_on_node(facts: RunFacts, node: str, epoch: int, offsets: Ints) -> It
 def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
     """Return the truncations and faults that affect a node's copies of the entries of `epoch`, in order.
 
-    The same offset can hold different entries on different branches of the log. A truncation is therefore limited
-    to the offsets at which the truncated branch contains entries of `epoch`.
+    After a failover, two nodes' logs can have entries of different epochs at the same offset. A truncation
+    therefore counts only for the offsets at which the truncated log had entries of `epoch`.
     """
     found = []
     for position, truncation in facts.reports.truncations(node):
@@ -138,9 +139,10 @@ def _incidents(facts: RunFacts, node: str, epoch: int) -> list[_Incident]:
 def _first_stored(
     facts: RunFacts, node: str, epoch: int, offsets: Ints, *, medium: Medium, within: tuple[int, int]
 ) -> list[int]:
-    """Return when the node first reported each entry, either in `epoch` or in a later epoch that contains it.
+    """Return when the node first reported that its log contained each entry of `epoch`.
 
-    Only node events whose index i satisfies within[0] < i <= within[1] are considered.
+    A report about a later epoch also counts if that epoch's log inherited the entry. Only node events whose index
+    i satisfies within[0] < i <= within[1] are considered.
     """
     after, until = within
     first_ns = np.full(len(offsets), NEVER, dtype=np.int64)

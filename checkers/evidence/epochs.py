@@ -1,11 +1,11 @@
-"""Builds the tree of epochs, which shows the log that each election continued and the entries that it dropped.
+"""Builds the tree of epochs, which shows the log entries that each election kept and dropped.
 
-An epoch (Raft's term) and an offset identify a log entry. A new primary continues its own log, which ends at
-(`log_epoch`, `log_offset`), and every follower truncates any later entries of older epochs. The elections alone
-therefore determine which entries the final log must contain.
+An epoch (Raft's term) and an offset identify a log entry. A new primary appends to the log that it had when it was
+elected, and its followers truncate any entries that this log lacks. Each election records where that log ended, in
+`log_epoch` and `log_offset`. The elections alone therefore determine which entries the final log must contain.
 
-Epoch numbers increase, with one exception. If an operator promotes a node whose disk was destroyed, the node
-consults no other node and may reuse an old number. From then on, the elections cannot be used as evidence.
+Epoch numbers increase, with one exception. If an operator promotes a node whose disk was destroyed, the node may
+reuse an old number, because it consults no other node. Elections from that number on cannot be ordered.
 """
 
 from collections.abc import Iterable, Mapping
@@ -49,10 +49,10 @@ class Lineage(Struct, frozen=True, kw_only=True):
         return cls(elections=elections, last=last, rivals=tuple(rivals), forgotten=tuple(forgotten))
 
     def reach(self, epoch: int, ancestor: int) -> int | None:
-        """Return the last offset of the epoch `ancestor` that the log of `epoch` contains.
+        """Return the offset of the last entry that the log of `epoch` inherited from the epoch `ancestor`.
 
-        The result is ENDLESS if the two epochs are the same, and -1 if the log contains no entry of `ancestor`. It
-        is None if an election in between was not reported.
+        The result is ENDLESS if the two epochs are the same, and -1 if no entry was inherited. It is None if the
+        election of an epoch between the two was not reported.
         """
         limit = ENDLESS
         while epoch > ancestor:
@@ -80,7 +80,7 @@ class Lineage(Struct, frozen=True, kw_only=True):
         return min((after.epoch for _, after in self.forgotten), default=ENDLESS)
 
     def drops(self, entry_epoch: int, offset: int) -> tuple[Elected, ...]:
-        """Return the elections of later epochs whose winner lacked the entry, by epoch."""
+        """Return the later elections whose winner lacked the given entry, sorted by epoch."""
         return tuple(
             election
             for epoch, election in sorted(self.elections.items())
@@ -90,7 +90,7 @@ class Lineage(Struct, frozen=True, kw_only=True):
     def dropped_by(self, final_primary_epoch: int, entry_epoch: int, offset: int) -> Elected | None:
         """Return the election that dropped the entry from the log of `final_primary_epoch`.
 
-        The result is None if that log contains the entry, belongs to an older epoch than the entry, or is unknown.
+        Return None if that log contains the entry, if it predates the entry's epoch, or if its content is unknown.
         """
         if self.contains(final_primary_epoch, entry_epoch, offset) is not False:
             return None

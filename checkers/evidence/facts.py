@@ -1,4 +1,7 @@
-"""Gives checkers access to a run's writes, elections, faults and node events (the nodes' own reports)."""
+"""Gives checkers access to a run's writes, elections, faults and node events (the nodes' own reports).
+
+An *epoch* is Raft's term. The *final state* is the data read from the *final primary* at the end of the run.
+"""
 
 from bisect import bisect_right
 from functools import cached_property
@@ -34,7 +37,7 @@ class RunFacts:
         self.lying_disks = lying_disks(run.injections)
         forced = (each.from_ns for each in run.injections if each.has_effect(Effect.FORCED))
         self.forced_ns = min(forced, default=FOREVER)
-        """When an operator first forced a promotion. From then on, two primaries may answer in spite of leases."""
+        """When an operator first forced a promotion. That bypasses leases, so two primaries may then coexist."""
         self.switchovers = [
             injection for injection in run.injections if injection.has_effect(Effect.SWITCHED_OVER)
         ]
@@ -44,14 +47,14 @@ class RunFacts:
     def ledger(self) -> Ledger:
         """The table of all writes, with one row for each value written to a key.
 
-        A row's epoch is the one in which the entry was appended. The reply may give a later epoch, because a new
-        primary can answer a retry of a write that it inherited.
+        A row's epoch is the one in which the write was appended to the log. The reply to the client may give a
+        later epoch, if the client retried the write on a new primary that already had it.
         """
         return self.run.derived(_ledger)
 
     @cached_property
     def changed(self) -> Mask:
-        """The writes whose key and value are unique in the run. A server need not flush a repeated write."""
+        """The writes that certainly changed data, because no other write has the same key and value."""
         ledger = self.ledger
         order = np.lexsort((ledger.value, ledger.key))
         twice = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
@@ -61,7 +64,7 @@ class RunFacts:
 
     @cached_property
     def first_disruption_ns(self) -> int:
-        """The start of the first fault that may have made the system change its primary or its in-sync set.
+        """The start of the first fault that may have changed the primary or the set of in-sync replicas.
 
         A flush stall or a partition is ignored if it overlaps no other fault and is much shorter than the system's
         timeouts.
@@ -75,7 +78,7 @@ class RunFacts:
                 any(evidence.cut for evidence in injection.injected),
                 (end_ns - injection.from_ns) / 1e9,
             )
-            # TCP retransmits after 0.2 s and then doubles the interval, so traffic resumes later than the heal.
+            # TCP retransmits after 0.2 s and then doubles the interval, so the outage outlasts the partition.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
             if (
                 not (cut or injection.flushes_stalled)
@@ -87,7 +90,7 @@ class RunFacts:
 
     @cached_property
     def lineage(self) -> Lineage:
-        """The tree of epochs."""
+        """The tree of epochs, which shows the log entries that each election kept and dropped."""
         return self.run.derived(_lineage)
 
     @cached_property
@@ -98,10 +101,10 @@ class RunFacts:
         return last.epoch if last else None
 
     def may_forget(self, before: Elected, after: Elected) -> bool:
-        """Return whether a node may have forgotten that it won `before` by the time it won `after`.
+        """Return whether a node that won the election `before` is permitted to reuse an epoch number in `after`.
 
-        That is permitted if the node's disk was destroyed and no other node voted. Other voters would remember the
-        epoch, so otherwise it is permitted only if the winner's or a voter's disk faked its flushes.
+        It is permitted if the node's disk was destroyed and the node was the only voter in `after`. It is also
+        permitted if the winner or a voter may have lost its record of the epoch because its disk faked flushes.
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
@@ -121,7 +124,7 @@ class RunFacts:
         )
 
     def promotion_of(self, election: Elected) -> Injection | None:
-        """Return the injection in which an operator ordered an election."""
+        """Return the operator's promotion that caused an election, or None if there is none."""
         ordered = (
             each
             for each in self.promotions
@@ -138,9 +141,10 @@ class RunFacts:
         return frozenset(self.contract.nodes) - possibly_down_nodes(self.run.injections, promotion.from_ns)
 
     def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
-        """Return the first acknowledged write that was invoked after `after_ns` and survived in the log of `key`.
+        """Return the first acknowledged, surviving write invoked after `after_ns` that shares a log with `key`.
 
-        If the nodes report offsets in their status, all keys share one log. Otherwise each key may have its own.
+        All keys are assumed to share one log if the nodes' status includes a log offset. Otherwise only writes to
+        `key` are considered.
         """
         logs = self.run.derived(_surviving_writes_by_log)
         calls_ns, rows = logs.get(None) or logs.get(key) or ((), ())
@@ -151,7 +155,7 @@ class RunFacts:
     def survived(self) -> Mask:
         """The writes that are in the final state and whose log entry no election dropped.
 
-        The two conditions can differ if a client retried a write on a second primary.
+        A write that a client retried on a new primary can be in the final state although its entry was dropped.
         """
         ledger, final_primary_epoch = self.ledger, self.final_primary_epoch
         epochs, ranks = np.unique(ledger.epoch, return_inverse=True)
@@ -186,7 +190,7 @@ class RunFacts:
 
     @property
     def primary_may_change(self) -> bool:
-        """Whether another primary took over or, without node events, whether a fault may have caused that."""
+        """Whether the primary changed. If the system has no node events, any fault is assumed to change it."""
         if self.run.reports:
             return any(event.cause is not Cause.BOOTSTRAP for event in self.lineage.elections.values())
         return bool(active_injections(self.run.injections, since_ns=0))
@@ -210,7 +214,7 @@ class RunFacts:
         return "there were degraded acknowledgements" if self.ledger.degraded.any() else ""
 
     def primary_of(self, write: LedgerRow) -> str | None:
-        """Return the node that acknowledged a write. If the reply does not name it, use the epoch's primary."""
+        """Return the node that acknowledged a write. If the reply names none, use the primary of its epoch."""
         if write.node is not None or write.epoch is None:
             return write.node
         election = self.lineage.elections.get(write.epoch)
@@ -238,7 +242,10 @@ def _rows_by_key(run: RecordedRun) -> dict[str, Ints]:
 
 
 def _surviving_writes_by_log(run: RecordedRun) -> dict[str | None, tuple[Ints, Ints]]:
-    """Return the call times and rows of the surviving acknowledged writes, by key (None if keys share a log)."""
+    """Return the invocation times and ledger rows of the surviving acknowledged writes, by key.
+
+    If all keys share one log, the result has a single item, under None.
+    """
     ledger = run.derived(_ledger)
     survived, found = ledger.acknowledged() & ledger.present, {}
     one_log = any(sample.offset is not None for sample in run.statuses)

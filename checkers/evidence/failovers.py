@@ -2,10 +2,10 @@
 
 A failover counts as such a test if all of these conditions are met:
 
-- The former primary acknowledged writes shortly before a fault stopped it, or isolated it from its successor or
-  its clients.
-- Another node took over before the former primary resumed its role. This may happen as late as the final recovery.
-- The new primary acknowledged a write, and the final state descends from its log.
+- The former primary acknowledged writes shortly before a fault made it unavailable. The fault either stopped it,
+  or isolated it from its successor or from its clients.
+- Another node took over before the former primary resumed its role. This may happen after the workload has ended.
+- The new primary acknowledged a write, and the data at the end of the run derives from its log.
 
 Failovers are taken from the elections that the nodes report. If the system reports none, they are inferred from
 status samples and from the replies to clients.
@@ -24,7 +24,7 @@ from harness.api import CLIENTS, Cause, Effect, Elected, Injection, RecordedRun,
 from harness.api.observer import StatusSample
 
 RECENT_ACK_NS = 1_000_000_000
-"""The longest time between the last acknowledgement and the fault."""
+"""A failover counts as a test only if a write was acknowledged at most this long before the fault."""
 
 
 class Takeover(Struct, frozen=True, kw_only=True):
@@ -41,13 +41,13 @@ class Takeover(Struct, frozen=True, kw_only=True):
 
 
 class _Term(Struct, frozen=True, kw_only=True):
-    """A period as primary, which included `at_ns`. `election` is set if the node reported its election."""
+    """A period in which `node` was primary. `at_ns` is a time within that period."""
 
     node: str
     at_ns: int
     election: Elected | None = None
     vacant_ns: int | None = None
-    """The time of the last status sample that showed the former primary in its role, if samples were used."""
+    """When a status sample last showed the previous primary in its role, or None if samples were not used."""
     followed: bool = False
     """Whether the node has been a replica since its last term, and so has adopted another primary's log."""
 
@@ -104,7 +104,8 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeove
                 )
             )
             if why_inconclusive is not None and not term.followed:
-                # The node may have kept its own data, so the failovers since its last term tested nothing.
+                # This node may still have had the data from its previous term as primary. In that case, the
+                # final data did not pass through the failovers between its two terms, so skip them.
                 resumed = term.node
         elif former.node == resumed and facts.run.statuses:
             resumed = None
@@ -142,7 +143,7 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
         elif sample.node != leader.node:
             if not (followed or sample.epoch > leader.epoch > 0 or leader.node not in claiming):
                 continue
-            # After the clients have stopped, the harness restarts the former primary, so it may have voted.
+            # The harness restarts the former primary when the clients stop, so do not assume that it stayed down.
             vacant_ns = leader.at_ns if sample.at_ns <= run.stopped_ns else sample.at_ns
             yield _Term(node=sample.node, at_ns=sample.at_ns, vacant_ns=vacant_ns, followed=followed)
         leader = sample
@@ -150,7 +151,7 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
 
 
 def _terms_by_status(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
-    """Yield the primaries according to the nodes' status: at the start, when clients stopped, and in the end."""
+    """Yield the primaries at the start of the run, at the end of the workload, and at the end of the run."""
     for node, at_ns in ((run.first_primary, 0), (run.last_primary, run.stopped_ns)):
         if node is not None:
             yield _Term(node=node, at_ns=at_ns)
@@ -167,7 +168,7 @@ def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
 
 
 def _final_term(run: RecordedRun, final_primary: str) -> _Term:
-    """Return the final primary's term. Its start is unknown, so use the end of the faults and the workload."""
+    """Return the final primary's term. Its start is unknown, so date it after all faults and the workload."""
     healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
     return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
@@ -180,7 +181,7 @@ def _why_not_a_test(facts: RunFacts, before: _Term, term: _Term, until_ns: int) 
         for injection in injections
         if _made_unavailable(injection, former, term, facts.tolerance_ns)
     ]
-    # A period without writes is explained only by a fault that can stop writes and began in the former term.
+    # A fault may have blocked writes before the former primary failed. If so, look for writes before that fault.
     stopping = [each for each in injections if before.at_ns <= each.from_ns <= term.at_ns and _may_stop(each)]
     own = [each for each in stopping if former in each.targets]
     if not causes and active_injections(
@@ -219,7 +220,9 @@ def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_
     """Return whether an injection kept the former primary down or isolated when its term ended."""
     since_ns = term.at_ns if term.vacant_ns is None else term.vacant_ns
     if term.vacant_ns is not None and injection.has_effect(Effect.NETWORK_CUT):
-        since_ns -= RECENT_ACK_NS  # An isolated primary reports its role until it learns of the election.
+        since_ns -= (
+            RECENT_ACK_NS  # An isolated primary still claims its role for a while after it is replaced.
+        )
     healing_ns = FOREVER if injection.healing_ns is None else injection.healing_ns
     if (
         injection.from_ns - tolerance_ns > term.at_ns
@@ -244,9 +247,9 @@ def _elected_without(election: Elected | None, node: str) -> bool:
 
 
 def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
-    """Return whether a write was acknowledged in a term, including the write that tests recovery at the end.
+    """Return whether a write was acknowledged in a term. The harness's final test write also counts.
 
-    Many systems accept writes on any node, so only acknowledgements by the former primary are ignored.
+    Many systems forward writes to the primary, so a reply from any node except the former primary counts.
     """
     ledger, run = facts.ledger, facts.run
     if run.recovered and run.final_primary == term.node and until_ns == FOREVER:

@@ -1,7 +1,7 @@
 """Determines which disks and memory contents the faults of a run destroyed, and which nodes they stopped.
 
-An injection takes effect at an unknown moment between its `from_ns` and its `injected_ns`. To avoid false
-positives, checkers assume that it may have destroyed data at any moment in that interval.
+An *injection* is one occurrence of a fault. It takes effect at an unknown moment between its `from_ns` and its
+`injected_ns`. To avoid false positives, checkers assume that it may have destroyed data at any of those moments.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,11 +14,11 @@ from harness.api.injection import DAMAGE, UNRELIABLE_DISK
 FOREVER = (1 << 62) - 1
 
 _STATUS_DELAY_NS = 1_000_000_000
-"""The time that it takes the status of a primary to show that a member has left."""
+"""The time that a primary may need to show in its status that a node has left the cluster."""
 
 
 class Destruction(Struct, frozen=True, kw_only=True):
-    """A fault destroyed the memory contents of a node at some moment in [`from_ns`, `until_ns`]."""
+    """A loss of a node's memory contents, caused by a fault at some moment in [`from_ns`, `until_ns`]."""
 
     node: str
     from_ns: int
@@ -29,14 +29,14 @@ class Destruction(Struct, frozen=True, kw_only=True):
     damage: bool
     """Whether the disk still exists but its contents cannot be trusted."""
     power: bool
-    """Whether the node lost power, which discards the data of faked flushes."""
+    """Whether the node lost power, which also discards data that its disk only pretended to flush."""
 
 
 def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tuple[Destruction, ...]:
-    """Return the destroyed disks, damaged disks and power failures, by time. With `kills`, include kills as well.
+    """Return the disk losses, disk damage and power failures, sorted by time. If `kills` is true, add the kills.
 
-    If an injection failed halfway, it may have destroyed its target at any time until it was healed. Disk damage
-    always lasts until the heal, when the harness gives a blank disk to a node that refuses to start.
+    If an injection failed halfway, its interval extends until the fault was healed. So does the interval of disk
+    damage, because healing replaces the disk with a blank one if the node refuses to start.
     """
     found = [
         destruction
@@ -97,12 +97,12 @@ def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
     """Return the intervals in which a primary may legitimately be the only member of its cluster.
 
     This applies only to systems whose quorum shrinks when members leave. An interval begins when a member may have
-    left, or when an operator forces a promotion. It ends when a primary no longer reports that it is degraded.
+    left, or when an operator forces a promotion. It ends when a primary's status shows enough members again.
     """
     if not run.contract.copies.quorum_shrinks:
         return []
     joined_ns = [each.at_ns for each in run.statuses if each.role is Role.PRIMARY and not each.degraded]
-    # A server leaves the cluster before it aborts.
+    # A server that aborts may leave the cluster shortly before its process exits.
     leaving = [(each.at_ns - _STATUS_DELAY_NS, each.at_ns) for each in run.unexpected_exits]
     for each in run.injections:
         if each.has_effect(Effect.SHUT_DOWN, Effect.STOP_TIMED_OUT, Effect.FORCED):
@@ -116,14 +116,14 @@ def sole_member_intervals(run: RecordedRun) -> list[tuple[int, int]]:
 
 
 def proven_interval(injection: Injection) -> tuple[int, int] | None:
-    """Return the interval in which a fault was certainly active, or None without evidence that it took effect."""
+    """Return the interval in which a fault was certainly active, or None if nothing proves that it took effect."""
     if not injection.injection_proven or injection.effective_ns is None:
         return None
     return injection.effective_ns, _first(injection.healing_ns)
 
 
 def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
-    """Return the nodes that a fault may have kept from answering at a time."""
+    """Return the nodes that may have been killed or paused at `at_ns`."""
     return frozenset(
         node
         for injection in active_injections(injections, since_ns=at_ns, until_ns=at_ns)
@@ -162,7 +162,7 @@ def suspect_injections(
     """Return the injections that may have caused the loss of a write that `node` acknowledged.
 
     The write was invoked at `since_ns`, and the next primary was elected at `until_ns`. Return the injections that
-    targeted the node in between, latest first. If there are none, return the latest injection on any node.
+    targeted the node in that interval, latest first. If there are none, return the latest one on any other node.
     """
     acted = [
         each

@@ -1,7 +1,8 @@
 """Splits the operations of a run by key, as input for the linearizability and isolation checkers.
 
-The primary answers every `get` and performs every write. Reads of a named node may be stale, so they are left out.
-This module also links the findings of those checkers to the writes involved, so that they can be grouped by cause.
+Only writes and reads from the primary are included. Reads that a client directs to a specific node may be stale,
+so they are left out. This module also links each violation that those checkers find to the writes involved, so
+that the report can group violations by cause.
 """
 
 from collections import Counter
@@ -26,14 +27,14 @@ STRICTEST = "strict-serializable"
 """The only isolation level at which transactions must respect real time."""
 
 NODE_READS = frozenset({"peek", "get_within"})
-"""Reads of a named node. They change nothing and may be stale."""
+"""The reads that a client directs to a specific node. They may be stale."""
 
 BATCH = 20_000
-"""A batch is yielded when its keys have at least this many operations in total."""
+"""The minimum number of operations in each batch that `keys` yields, except for the last batch."""
 
 
 class KeyAction(Struct, frozen=True, kw_only=True):
-    """One action on a key. `f` is the model's name for it. `answer` is valid only if it was acknowledged."""
+    """One action on a key, such as a read. `answer` is its result, and is valid only if the operation was `ok`."""
 
     f: str
     args: tuple[Any, ...]
@@ -41,21 +42,21 @@ class KeyAction(Struct, frozen=True, kw_only=True):
 
 
 class KeyAccess(Struct, frozen=True, kw_only=True):
-    """Everything that one operation did to one key. The parts take effect in order, at one instant."""
+    """The actions of one operation on one key. They take effect atomically, in the order of `parts`."""
 
     operation: Operation
     parts: tuple[KeyAction, ...]
 
     @property
     def observes(self) -> bool:
-        """Whether the answer shows the key's value."""
+        """Whether the operation's result reveals the key's value."""
         return self.operation.outcome is Outcome.OK and any(
             part.f == "read" or (part.f == "cas" and part.answer is not True) for part in self.parts
         )
 
 
 def keys(run: RecordedRun) -> Iterator[Mapping[str, Sequence[KeyAccess]]]:
-    """Yield the operations that may have happened on each key, in the order of the history.
+    """Yield mappings from a key to its operations, in history order. Operations that failed are omitted.
 
     The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
     """
@@ -96,7 +97,7 @@ def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:
 
 
 def answers_of(transaction: Operation) -> list[Any] | None:
-    """Return the answer to each step of a transaction, or None if its reply does not have that form."""
+    """Return the result of each action of a transaction, or None if the transaction's reply is malformed."""
     try:
         answers = [answer for _, _, answer in transaction.value]
     except (TypeError, ValueError):
@@ -105,7 +106,7 @@ def answers_of(transaction: Operation) -> list[Any] | None:
 
 
 def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
-    """Yield an inconclusive finding for the first acknowledged transaction whose reply lacks its answers."""
+    """Yield an inconclusive finding for the first acknowledged transaction that has a malformed reply."""
     for each in run.history.called("txn"):
         if each.outcome is Outcome.OK and answers_of(each) is None:
             yield inconclusive_finding(
@@ -120,7 +121,7 @@ def _part(f: str, args: Sequence[Any], answer: Any) -> KeyAction:
 
 
 def increments(operation: Operation) -> list[tuple[str, int]]:
-    """Return the counters that an operation changes if it happens, each with its amount."""
+    """Return the key and the amount of each increment that an operation attempts."""
     steps: Any = operation.args[0] if operation.f == "txn" else [(operation.f, *operation.args)]
     return [(step[1], step[2]) for step in steps if step[0] == "increment"]
 
@@ -139,7 +140,7 @@ def why_not_ordered(run: RecordedRun) -> str:
 def unknown_operations(run: RecordedRun) -> str:
     """Return a message that lists the operations for which there is no model, or "" if there are none."""
     unknown = run.history.others(*_MODEL_NAMES, *NODE_READS, "txn")
-    return f"no model knows {names(unknown)}" if unknown else ""
+    return f"the checker has no model for these operations: {names(unknown)}" if unknown else ""
 
 
 _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
@@ -147,7 +148,7 @@ _WRONG_DATA = ("durability", "convergence", "dirty-read", "recency", "sessions")
 
 
 def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
-    """Mark ordering violations as consequences of the incorrect writes and reads that they involve."""
+    """Mark each violation as a consequence of other checkers' findings about the same writes and reads."""
     shared = {id(each.diagnosis): each.diagnosis for each in result.findings if each.diagnosis is not UNSET}
     for key, old in shared.items():
         shared[key] = replace(
@@ -158,7 +159,7 @@ def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
 
 
 def _add_involved_writes(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
-    """Add to each group of operation ids the writes that its reads wrongly show or wrongly omit."""
+    """Extend each group of operation ids with the writes that reads in the group wrongly showed or omitted."""
     facts = RunFacts(run)
     operations = run.history.with_ids(id_ for group in groups for id_ in group)
     writes = {operation.id: tuple(_misread_writes(facts, operation)) for operation in operations}

@@ -1,8 +1,8 @@
-"""Builds the ledger, a table of all writes of a run that shows which of them are in the final state.
+"""Builds the ledger, a table of all writes of a run that shows which of them survived.
 
-An element is one value written to one key. The ledger has a row for each element, with the client that wrote it,
-the outcome, and whether the final primary has it. The table is stored as numpy columns of about 80 bytes per
-element, so a million operations fit in a few hundred megabytes, including the final reads.
+At the end of a run, the *final reads* fetch the *final state* from the primary. An *element* is one value written
+to one key. The ledger has a row for each element, with the client that wrote it, the outcome of the write, and
+whether the final state contains it. The columns are numpy arrays, and a row takes about 80 bytes.
 """
 
 from array import array
@@ -69,7 +69,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
     outcome: NDArray[np.int8]
     epoch: Ints
     replied_epoch: Ints
-    """The epoch given in the reply. `RunFacts.ledger` changes `epoch` to the one that appended the entry."""
+    """The epoch given in the reply. It can exceed `epoch`, which `RunFacts.ledger` corrects for retried writes."""
     offset: Ints
     node: Ints
     degraded: Mask
@@ -85,7 +85,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
     gone: Mapping[str, str]
     """The final primary's error message for each key that no longer exists."""
     lists: frozenset[str]
-    """The keys that clients appended to. Their order matters."""
+    """The keys that hold lists, in which the order of the values matters."""
 
     def acknowledged(self) -> Mask:
         """Return the mask of rows whose operation was acknowledged."""
@@ -106,7 +106,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
         return self.acknowledged() & self.covered & ~self.present
 
     def last_reads(self, keys: set[str]) -> dict[str, Operation]:
-        """Return, for each key, the last final read that the final primary answered."""
+        """Return the last of the final reads of each key."""
         return {key: read for read in self.final_reads for key in keys.intersection(read.args[0])}
 
     def offset_ranges(self, mask: Mask) -> dict[int, tuple[int, int]]:

@@ -1,4 +1,8 @@
-"""Explains acknowledgements that had too few copies: whose copy was missing, and in which situation."""
+"""Explains writes that were acknowledged with too few copies: whose copy was missing, and in which situation.
+
+A *special situation* is one that can explain missing copies. It begins when a disk reports errors, when a primary
+steps down, or when a primary becomes *degraded*, which means that it continues with fewer copies than usual.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -19,10 +23,10 @@ DISK_ERROR = "after-a-disk-error"
 
 
 def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
-    """Group the writes that had too few copies, and yield each group as a mask of ledger rows with its diagnosis.
+    """Group the writes that had too few copies. Yield each group as a mask over all writes, with its diagnosis.
 
-    If all were acknowledged in one special situation, such as after a disk error or after the primary stepped
-    down, they form one group. Otherwise they are grouped by whether the primary's or a replica's copy was missing.
+    If one special situation covers all these writes, they form one group. Otherwise they are grouped by whether
+    the primary's or a replica's copy was missing.
     """
     if not copies.short.any():
         return
@@ -44,7 +48,7 @@ def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask
 
 
 def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tuple[int, str, Medium]]:
-    """Return the copies that nodes reported after the acknowledgement, by time."""
+    """Return the copies of a write that nodes reported only after it was acknowledged, sorted by time."""
     stored = (
         (facts.reports.when_stored(node, medium, write.epoch, write.offset) or 0, node, medium)
         for node in set(facts.contract.nodes) - holders.disk
@@ -54,7 +58,7 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
 
 
 def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
-    """Yield the start of each special situation, with the rows that were acknowledged in it."""
+    """Yield an explanation step for each special situation, with a mask of the writes acknowledged during it."""
     ledger = facts.ledger
     for injection in facts.run.injections:
         if injection.has_effect(Effect.DISK_FAILED):
@@ -76,12 +80,12 @@ def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationSt
             if facts.contract.copies.degrades:
                 yield ExplanationStep(event.at_ns, text, "degraded-but-not-marked"), rows & ~ledger.degraded
             else:
-                text += ", against its settings"
+                text += ", although its settings forbid that"
                 yield ExplanationStep(event.at_ns, text, "degraded-but-not-allowed"), rows
 
 
 def _is_shown_by_stall(facts: RunFacts, holders: Holders) -> bool:
-    """Return whether only stalled flushes show that a write had too few copies."""
+    """Return whether a flush stall is the only evidence that a write had too few copies."""
     return not facts.run.reports and replace(holders, unflushed=frozenset()).perhaps_enough(facts.contract)
 
 
@@ -91,7 +95,7 @@ def _where(copies: Copies, patterns: Sequence[bool]) -> Mask:
 
 
 def _example(facts: RunFacts, mask: Mask) -> int:
-    """Return the row to use as an example. Prefer a write that was supposed to have the full number of copies."""
+    """Return the index of a write to use as an example, preferably one that was not marked as degraded."""
     full = mask & ~facts.ledger.degraded
     return int((full if full.any() else mask).argmax())
 
@@ -109,7 +113,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
         kind, state = "acknowledged-while-cut-off", f"although {listed(away)} could not have confirmed a copy"
     elif holders.primary not in holders.perhaps_disk:
         kind, state = "primary-not-flushed", "before the write was on its own disk"
-    elif holders.unknown:  # These nodes may have had a copy, so the message must not use "only".
+    elif holders.unknown:  # Some copies are uncertain, so name the nodes that certainly had none.
         on_disk = contract.copies.replica_storage is Medium.DISK
         lacking = set(contract.nodes) - (
             holders.perhaps_disk if on_disk else holders.memory | holders.unknown
@@ -150,7 +154,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     )
     if facts.run.reports or stalled:
         return diagnosis
-    # If these writes were also lost, report them as part of that finding, which covers more writes.
+    # If these writes were also lost, the report shows this diagnosis as part of the finding about lost writes.
     had = "acknowledged while too few nodes could be reached"
     return replace(
         diagnosis,

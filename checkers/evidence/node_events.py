@@ -1,7 +1,8 @@
 """Indexes the node events of a run, which are the nodes' own reports of what they stored, truncated and so on.
 
-A node emits an event before it tells anyone else what it did, and its events arrive in order. If a later event of
-the same process has arrived, a copy that the node has not reported therefore did not exist.
+A node emits an event before it tells anyone else what it did, and its events arrive in order. Once an event has
+arrived, all earlier events of that process are therefore known. If none of them reports a log entry as stored,
+the process had not stored it.
 """
 
 from array import array
@@ -65,7 +66,7 @@ class NodeEventIndex:
     def degraded_states(
         self, node: str | None, epoch: int | None, *, from_ns: int, until_ns: int
     ) -> tuple[tuple[str, ...], ...]:
-        """Return the sets of in-sync replicas that a primary had while it ran with fewer copies in an interval."""
+        """Return each set of in-sync replicas that a primary had in an interval, if it ran with reduced copies."""
         if node is None or epoch is None:
             return ()
         log = self._degraded.get((node, epoch), [])
@@ -74,7 +75,7 @@ class NodeEventIndex:
         return tuple(event.in_sync for event in log[max(0, begin - 1) : end])
 
     def degraded_by(self, time_ns: int) -> bool:
-        """Return whether any primary had reported degraded operation by this time."""
+        """Return whether any primary had reported by `time_ns` that it ran with fewer copies than usual."""
         return any(log[0].at_ns <= time_ns for log in self._degraded.values())
 
     def when_stored(self, node: str, medium: Medium, epoch: int | None, offset: int | None) -> int | None:

@@ -1,7 +1,8 @@
 """Determines which node was the primary at each time, and which nodes an operator promoted.
 
-Elections that the nodes report give exact times. Otherwise the roles come from status samples. Samples are taken
-four times a second, so they show a change late and can miss a short term.
+A *term* is a period in which one node is primary, and an *epoch* is the number that the system gives to a term.
+If nodes report their elections, the times are exact. Otherwise they come from samples of each node's status. These
+are taken four times a second, so they show a change late and can miss a short term.
 """
 
 from bisect import bisect_left, bisect_right
@@ -18,11 +19,12 @@ from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SAMPLE_NS = 250_000_000
-"""The interval between two status samples of a node. A sample may show a state this long after its timestamp."""
+"""The interval between two status samples of a node. A sample may reflect a state up to this much later than its
+timestamp."""
 
 
 class Term(Struct, frozen=True, kw_only=True):
-    """`node` was primary of `epoch` from `first_ns` to at least `last_ns`. Systems without epochs have epoch 0."""
+    """A term that lasted from `first_ns` until at least `last_ns`. `epoch` is 0 if the system has no epochs."""
 
     node: str
     epoch: int
@@ -41,7 +43,7 @@ class Promotion(Struct, frozen=True, kw_only=True):
     compared: frozenset[str] = frozenset()
     """The nodes whose logs the operator compared in order to promote the most advanced node."""
     epoch: int | None = None
-    """The node's epoch after the promotion, or None if it was not sampled before the node next crashed."""
+    """The node's epoch after the promotion, or None if no sample recorded it before the node's next crash."""
 
     def __str__(self) -> str:
         which = " as the most advanced node" * bool(self.compared)
@@ -49,7 +51,7 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class Terms:
-    """The terms of the primaries and the promotions of a run, by time. Get an instance with `run.derived(Terms)`.
+    """A run's terms and promotions, each sorted by time. Get an instance with `run.derived(Terms)`.
 
     `changes_ns` contains the start and end times of the promotions. `degraded_ns` is the time of the first status
     sample that shows a degraded node, that is, one that runs with fewer copies than usual.
@@ -104,7 +106,7 @@ class Terms:
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
     def outdated(self, node: str, term: Term, at_ns: int) -> bool:
-        """Return whether a sample near `at_ns` shows a former primary that did not yet know of `term`."""
+        """Return whether a sample near `at_ns` shows that `node`, a former primary, did not yet know of `term`."""
         sample = self._next(node, at_ns - SAMPLE_NS)
         if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
             return False

@@ -1,8 +1,8 @@
 """Indexes the writes that survive to the end of a run, so that checkers can compare each read with them.
 
-Lost writes are left out, because the checkers `durability` and `dirty-read` handle them. In a system whose
-failovers may drop writes, a write can also disappear temporarily, until a node that has it becomes primary again.
-Reads are allowed to miss the write in the meantime.
+Lost writes are left out, because the checkers `durability` and `dirty-read` handle them. If a system's failovers
+may drop writes, one failover can drop a write and a later one can restore it by electing a node that still has it.
+Reads between the two failovers are allowed to miss that write.
 """
 
 from bisect import bisect_left
@@ -59,7 +59,7 @@ class SurvivingWrite(Struct, frozen=True, gc=False):
 
 
 class KeyWrites(Struct, frozen=True):
-    """The surviving writes to one key. `acknowledged` lists the acknowledged ones by time of return."""
+    """The surviving writes to one key. `acknowledged` is sorted by the time of the acknowledgement."""
 
     by_value: dict[int, SurvivingWrite]
     acknowledged: list[SurvivingWrite]
@@ -78,7 +78,7 @@ class SurvivingWrites:
         return writes[: bisect_left(writes, time_ns, key=attrgetter("return_ns"))]
 
     def missed(self, read: Operation, *, before_ns: int) -> list[SurvivingWrite]:
-        """Return the writes acknowledged before `before_ns` that a read of their key does not show."""
+        """Return the writes to the key of `read` that were acknowledged before `before_ns` but that it missed."""
         seen = {value for _, value in self._facts.run.workload.sees(read)}
         due = self.before(read.args[0], before_ns)
         return [write for write in due if write.value not in seen and not self._dropped(write, read.epoch)]
@@ -120,7 +120,7 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
 
 
 def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
-    """Return the result that a checker of reads gives if the run has no final state. Otherwise return None."""
+    """Return the result for `checker` to report if the run has no final state to check reads against, or None."""
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
     return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
@@ -146,7 +146,10 @@ def miss_diagnosis(
     role: str,
     kind: str = "",
 ) -> Diagnosis:
-    """Diagnose reads that missed writes. The title is "N reads `what`". For `role`, see `describe_miss`."""
+    """Diagnose reads that missed writes.
+
+    `what` completes a title that begins with, for example, "3 reads". For `role`, see `describe_miss`.
+    """
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns
     ids = list(dict.fromkeys(each.id for each, _ in misses))

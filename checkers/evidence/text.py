@@ -25,7 +25,7 @@ if TYPE_CHECKING:  # These modules import numpy, which is too slow to load when 
     from checkers.evidence.ledger import LedgerRow
 
 MAX_RANGES = 8
-"""More ranges of offsets than this are abbreviated to the first offset, the last, and a count."""
+"""If there are more ranges of offsets than this, only the first offset, the last offset and a count are shown."""
 
 NO_RECOVERY = "the system is expected not to recover"
 NO_FINAL_STATE = "there is no final state to compare reads with"
@@ -42,12 +42,12 @@ def seconds(duration_ns: int) -> str:
 
 
 def names(nodes: Collection[str]) -> str:
-    """Return nodes as text: "n1, n2", sorted, or "no node"."""
+    """Format nodes as a sorted list such as "n1, n2". Return "no node" if there are none."""
     return ", ".join(sorted(nodes)) or "no node"
 
 
 def listed(nodes: Collection[str]) -> str:
-    """Return nodes for a sentence: "n1, n2 and n3", sorted, or "no node"."""
+    """Format nodes like `names`, but with a conjunction: "n1, n2 and n3"."""
     return " and ".join(names(nodes).rsplit(", ", 1))
 
 
@@ -63,7 +63,7 @@ def format_offsets(entries: Iterable[tuple[int | None, int | None]]) -> str:
 def summarize_remaining(
     verdict: Verdict, what: str, entries: Sequence[tuple[int | None, int | None]]
 ) -> Finding:
-    """Return one finding for all the writes that get no explanation of their own."""
+    """Return one finding that summarizes the writes that are not explained individually."""
     offsets = format_offsets(entries)
     title = f"{len(entries)} more: {what}"
     return Finding(verdict=verdict, title=title, lines=(f"offsets of {offsets}",) if offsets else ())
@@ -96,7 +96,7 @@ _EFFECTS = {
     (Effect.PROMOTED,): ("an operator promotes {}",) * 2,
     (Effect.SWITCHED_OVER,): ("a switchover to {} begins",) * 2,
 }
-"""The singular and plural description of a fault. The first entry whose effects the fault has is used."""
+"""Maps a combination of effects to its description for one node and for several nodes. The first match is used."""
 
 _SELF_EXPLANATORY = (
     Effect.KILLED,
@@ -106,21 +106,21 @@ _SELF_EXPLANATORY = (
     Effect.PROMOTED,
     Effect.SWITCHED_OVER,
 )
-"""The effects whose description already identifies the fault, so that its name need not be added."""
+"""The effects whose description already identifies the fault. Other descriptions get the fault's name appended."""
 
 LINKS = 3
 """A description of a partition lists at most this many groups of blocked links."""
 
 
 def with_explanation(diagnosis: Diagnosis, *explanation: Injection | ExplanationStep) -> Diagnosis:
-    """Return the diagnosis with the given injections and explanation steps added, sorted by time."""
+    """Return the diagnosis with a timeline that consists of the given faults and steps, sorted by time."""
     steps = (fault_step(each) if isinstance(each, Injection) else each for each in explanation)
     injections = tuple(each.id for each in explanation if isinstance(each, Injection))
     return replace(diagnosis, steps=in_order(steps), injections=injections)
 
 
 def fault_step(injection: Injection) -> ExplanationStep:
-    """Return the explanation step for the start of a fault. It mentions only effects that evidence confirms."""
+    """Return the timeline step for the start of a fault. The step mentions only effects that were observed."""
     said = dict.fromkeys(evidence.remark for evidence in injection.injected)
     remarks = ", ".join(filter(None, (*said, injection.detail)))
     detail = f" ({textwrap.shorten(remarks, 90, placeholder=' …')})" if remarks else ""
@@ -145,9 +145,9 @@ def _describe_effects(injection: Injection) -> str:
 
 
 def _describe_blocked_links(injection: Injection) -> str:
-    """Describe the links that the evidence shows to be blocked, or return "" if there are none.
+    """Describe the links that were observed to be blocked, or return "" if there are none.
 
-    The links cannot be derived from the targets. For example, the target of a bridge partition keeps its links.
+    The fault's targets do not determine these links. For example, a bridge partition leaves its target connected.
     """
     left = {link for evidence in injection.injected for link in evidence.cut}
     parts = []
@@ -196,7 +196,7 @@ def becomes_primary(election: Elected) -> str:
 
 
 def write_steps(facts: "RunFacts", write: "LedgerRow") -> tuple[ExplanationStep, ExplanationStep]:
-    """Return the explanation steps for the invocation of a write and for its outcome."""
+    """Return the timeline steps for the invocation of a write and for its outcome."""
     (operation, *_) = facts.run.history.with_ids([write.id])
     error = f" ({operation.error})" if operation.error else ""
     outcome = {

@@ -31,10 +31,10 @@ _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 def fenced(run: RecordedRun) -> Answer:
     """Check that a primary that returned from a pause or a partition acknowledged no write that was then lost.
 
-    When it resumes, such a primary may find old confirmations from replicas in its sockets. It may acknowledge
-    only writes that its successor has. A primary that waits for no replica cannot know which those are, so in that
-    mode only writes invoked after the election are violations. The statistic `residual_s` is the time from the
-    election to the last acknowledgement of a lost write.
+    Such a primary may receive delayed confirmations from replicas, but must acknowledge only writes that its
+    successor has. With asynchronous replication it cannot know which writes those are, so a lost write is a
+    violation only if it was invoked after the successor's election. The statistic `residual_s` is the time from
+    that election to the last acknowledgement of a lost write.
     """
     facts = RunFacts(run)
     returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
@@ -56,13 +56,13 @@ def fenced(run: RecordedRun) -> Answer:
     if stale:
         write, election = stale[0]
         return broken(
-            f"a former primary acknowledged {plural(len(stale), 'write')} that the surviving history lacks",
-            f"{write.element}: called at {at(write.call_ns)}, acknowledged at {at(write.end_ns)}",
+            f"a former primary acknowledged {plural(len(stale), 'write')} that did not survive",
+            f"{write.element}: invoked at {at(write.call_ns)}, acknowledged at {at(write.end_ns)}",
             f"{election.node} had become primary of epoch {election.epoch} at {at(election.at_ns)}",
             residual_s=residual_ns / 1e9,
         )
     who = names({former for former, _ in returned})
-    summary = f"{who} came back and acknowledged nothing that the surviving history lacks"
+    summary = f"{who} came back and acknowledged no write that was then lost"
     if late:
         summary = f"{who} came back; its last acknowledgement was {seconds(residual_ns)} after the election"
     return met(summary, residual_s=residual_ns / 1e9)
@@ -115,7 +115,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
-    """Return the run without its closing power cut of all nodes, after which any node may become primary."""
+    """Return the part of the run before all nodes lose power at its end. Any node may be primary after that."""
     cut_ns, history = run.final_cut_ns, run.history
     return replace(
         run,
@@ -139,12 +139,12 @@ def _failover_shown(run: RecordedRun) -> Answer:
     if run.contract.failover.kind is Failover.MANUAL:
         return not_shown("no other node became the primary")
     return not_shown(
-        f"no other node became the primary, though failover is {run.contract.failover.kind} by the contract"
+        f"no other node became the primary, although failover should be {run.contract.failover.kind}"
     )
 
 
 def suffix(run: RecordedRun) -> Answer:
-    """Check that an epoch lost its last entries, and only those."""
+    """Check that writes were lost, and that in each epoch (Raft's term) they form a suffix of the log."""
     facts = RunFacts(run)
     ledger = facts.ledger
     traced = count_copies(facts).traced & ledger.covered
@@ -155,7 +155,7 @@ def suffix(run: RecordedRun) -> Answer:
     for epoch, first in lost.items():
         last = survived.get(epoch)
         if last is not None and last > first:
-            return broken(f"offset {first} of epoch {epoch} was lost, and {last} survived")
+            return broken(f"offset {first} of epoch {epoch} was lost, but the later offset {last} survived")
     proper = [epoch for epoch in lost if epoch in survived]
     if not proper:
         return not_shown("every epoch that lost writes lost all of them")

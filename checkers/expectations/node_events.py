@@ -25,7 +25,7 @@ def refused(run: RecordedRun) -> Answer:
     for event in (each for each in run.events if isinstance(each, Waiting)):
         if active_injections(run.injections, since_ns=event.at_ns, until_ns=event.at_ns):
             return met(f"{event.node} did not become primary: {event.reason}", f"at {at(event.at_ns)}")
-    return not_shown("no node reported that it waits before it may become primary")
+    return not_shown("no node reported that it declined to become primary during a fault")
 
 
 def truncated(run: RecordedRun) -> Answer:
@@ -43,7 +43,9 @@ def unapplied(run: RecordedRun) -> Answer:
         return not_shown("no node reported what it had applied")
     for node, time_ns, position in _crashes(run, Effect.KILLED):
         if position.memory > position.applied:
-            behind = f"its log reached offset {position.memory}, its state {position.applied}"
+            behind = (
+                f"it had logged up to offset {position.memory}, but applied only up to {position.applied}"
+            )
             return met(f"{node} crashed at {at(time_ns)}: {behind}")
     return not_shown("no node crashed with entries that it had not applied")
 
@@ -52,13 +54,13 @@ def unflushed(run: RecordedRun) -> Answer:
     """Check that a node lost power with entries that it had not flushed yet."""
     for node, time_ns, position in _crashes(run, Effect.MEMORY_LOST):
         if position.memory > position.disk:
-            behind = f"offset {position.memory} in memory, {position.disk} on disk"
+            behind = f"it had logged up to offset {position.memory}, but flushed only up to {position.disk}"
             return met(f"{node} lost power at {at(time_ns)}: {behind}")
     return not_shown("no node lost power with entries in memory only")
 
 
 def _crashes(run: RecordedRun, effect: Effect) -> Iterator[tuple[str, int, Position]]:
-    """Yield each target of a fault with this effect, with the time of the fault and the node's log position."""
+    """Yield the node, the time and the node's log position for each target of a fault that has `effect`."""
     for injection in run.injections:
         if injection.has_effect(effect) and injection.injected_ns is not None:
             for node in injection.targets:

@@ -1,8 +1,8 @@
 """Lists the built-in expectations and parses their values. docs/reference/scenarios.md describes each one.
 
-An expectation states what must happen in a run of a scenario. If the expected event does not happen, for example
-if a scenario should provoke a loss and no write is lost, the run is inconclusive. If something happens that the
-expectation rules out, the run fails.
+A scenario describes the faults of a test run, and its expectations state what must or must not happen. If a
+required event does not happen, such as a loss that the scenario should provoke, the run is inconclusive. If a
+forbidden event happens, the run fails.
 
 Reading a scenario imports this module, so it must not import numpy, which is slow to load.
 """
@@ -48,7 +48,7 @@ def _during(name: str, value: Any) -> During:
 def _ratio(name: str, value: Any) -> Ratio:
     ratio = _read(Ratio, name, value) if isinstance(value, Mapping) else None
     if ratio is None or (ratio.ratio_at_least is None) == (ratio.ratio_at_most is None):
-        raise SettingError(name, f"{name} needs during, and one of ratio_at_least and ratio_at_most")
+        raise SettingError(name, f"{name} needs `during` and either `ratio_at_least` or `ratio_at_most`")
     return ratio
 
 
@@ -81,7 +81,7 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
 
 
 def _group_under(answer: Answer, results: Results, checker: str, name: str, title: str) -> Answer:
-    """Report the violated expectation `name` as a consequence of a finding of `checker`, with its explanation."""
+    """Report the violated expectation `name` as a consequence of a violation or loss that `checker` found."""
     for finding in (each for result in results if result.checker == checker for each in result.findings):
         diagnosis = finding.diagnosis
         if diagnosis is not UNSET and (diagnosis.lost or name != "loss"):

@@ -1,6 +1,6 @@
 """Checks a scenario's expectations about writes during a fault: whether they block, and how long they take.
 
-A write counts only if it was invoked and returned while the fault was certainly active.
+A write counts only if it was both invoked and completed while the fault was certainly active.
 """
 
 from collections.abc import Sequence
@@ -27,14 +27,17 @@ _Size = Annotated[float, Meta(ge=0)]
 
 
 class During(Options, frozen=True):
-    """The options of `blocked` and `flowing`. `during` names one injection, or all injections of a fault."""
+    """The options of `blocked` and `flowing`. `during` is the name of one injection or of a type of fault."""
 
     during: _Injection
     after_s: _Size = GRACE_S
 
 
 class Ratio(Options, frozen=True):
-    """The options of `latency`. Exactly one bound is set for the ratio of latency during and before the fault."""
+    """The options of `latency`. The ratio is the latency during the fault divided by the latency before it.
+
+    Exactly one of the two bounds must be set.
+    """
 
     during: _Injection
     ratio_at_least: _Size | None = None
@@ -42,21 +45,21 @@ class Ratio(Options, frozen=True):
 
 
 def writes_during(value: During, run: RecordedRun, _: Results, *, flow: bool) -> Answer:
-    """Check that writes were acknowledged during the fault if `flow` is true, and that none were otherwise."""
+    """Check that writes were acknowledged during the fault or, if `flow` is false, that none were."""
     during, windows = value.during, _windows(run, value.during, grace_s=value.after_s)
     if not windows:
-        return not_shown(f"no injection {during} was active for longer than {value.after_s:g} s")
+        return not_shown(f"the fault {during} was never active for longer than {value.after_s:g} s")
     writes = _writes(run, windows)
     if not writes:
-        return not_shown(f"no write was tried during {during}")
+        return not_shown(f"no write was attempted during {during}")
     acknowledged = [write for write in writes if write.outcome is Outcome.OK]
     if not acknowledged:
         answer = not_shown if run.cut_short else broken if flow else met
-        return answer(f"no write was acknowledged during {during}, of {len(writes)} tried")
+        return answer(f"no write was acknowledged during {during} ({len(writes)} attempted)")
     seen, first = f"{plural(len(acknowledged), 'write')} acknowledged during {during}", acknowledged[0]
     if flow:
         return met(seen)
-    return broken(seen, f"the first was called at {at(first.call_ns)} (operation {first.id})")
+    return broken(seen, f"the first was invoked at {at(first.call_ns)} (operation {first.id})")
 
 
 def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
@@ -64,7 +67,7 @@ def latency(value: Ratio, run: RecordedRun, _: Results) -> Answer:
     during, at_least, at_most = value.during, value.ratio_at_least, value.ratio_at_most
     windows = _windows(run, during, grace_s=0.0)
     if not windows:
-        return not_shown(f"no injection {during} took effect")
+        return not_shown(f"the fault {during} never took effect")
     first_fault_ns = min(injection.from_ns for injection in run.injections)
     before = _latencies_ns(_writes(run, [(0, first_fault_ns)]))
     within = _latencies_ns(_writes(run, windows))
@@ -97,7 +100,7 @@ def _windows(run: RecordedRun, during: str, *, grace_s: float) -> list[tuple[int
 
 
 def _writes(run: RecordedRun, windows: Sequence[tuple[int, int]]) -> list[Operation]:
-    """Return the writes inside the windows. For a write that never returned, only the call counts."""
+    """Return the writes inside the intervals. A write that never returned counts if it was invoked inside one."""
     return [
         op
         for op in run.history

@@ -44,7 +44,7 @@ def test_async_may_lose_after_a_failover_shown_by_the_acknowledging_node():
     found, text = status(lost_run(faults=[("kill", ("n1",), 300)], successor="n2", final_primary="n2"))
     assert found == "permitted"
     assert "n2 took over from n1" in text
-    assert "by roles and faults alone" in text
+    assert "classified only from roles and faults" in text
 
 
 def test_async_may_lose_after_a_failover_shown_by_the_surviving_node():

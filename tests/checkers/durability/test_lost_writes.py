@@ -731,7 +731,11 @@ def test_the_summary_reports_the_losses_and_their_evidence(reports):
         script.append(0, at=100, by="n1")
         script.append(1, at=200, by="n1")
     script.final("n2", {"list-0": [0]})
-    how = "" if reports else ", by roles and faults alone, since the system does not report its copies"
+    how = (
+        ""
+        if reports
+        else " (classified only from roles and faults, because nodes do not report their copies)"
+    )
     assert check(script, "n2").summary == f"2 writes acknowledged, 1 lost: 1 permitted{how}"
 
 

@@ -95,5 +95,5 @@ def test_entries_missing_after_the_second_reboot_are_a_violation(tmp_path: Path)
     recorded.starts(2, 15)
     assert run_checker(recorded.reported(tmp_path)) == (
         Verdict.FAILED,
-        "of 2 restarts, 1 lost durable entries",
+        "durable entries were lost in 1 of 2 restarts",
     )

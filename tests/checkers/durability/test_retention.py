@@ -38,7 +38,7 @@ def test_a_restarted_node_that_lacks_a_durable_entry_is_a_violation(last):
     (finding,) = result.findings
     assert finding.title == "n2 started without entry 9 of epoch 1, which had been on its disk"
     assert finding.lines[0] == "0.003 s: n2 reported the entry on disk"
-    assert result.summary == "of 1 restart, 1 lost durable entries"
+    assert result.summary == "durable entries were lost in 1 of 1 restart"
 
 
 @pytest.mark.parametrize("last", [9, 10, 12])

@@ -39,7 +39,7 @@ def test_entries_that_the_primary_holds_must_not_be_truncated():
         "0.100 s: n2 became primary of epoch 2; its log ended with offset 3 of epoch 1",
         "0.200 s: n1 truncated offsets 2 to 4 of epoch 1",
     )
-    assert result.summary == "of 1 truncation, 1 removed what the current primary held"
+    assert result.summary == "of 1 truncation, 1 removed entries that the current primary had"
     assert result.statistics == {"cuts": 1, "wrong": 1, "unproved": 0}
 
 
@@ -57,7 +57,7 @@ def test_entries_that_the_primary_lacks_may_be_truncated():
     script.truncated("n1", 1, 3, 4, at=200, follows=2)
     result = run_checker(script)
     assert (result.verdict, result.applies) == (Verdict.PASSED, True)
-    assert result.summary == "of 1 truncation, none removed what the current primary held"
+    assert result.summary == "of 1 truncation, none removed entries that the current primary had"
 
 
 def test_a_truncation_is_checked_against_the_primary_that_the_node_then_followed():

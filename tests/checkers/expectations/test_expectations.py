@@ -302,9 +302,7 @@ def test_an_acknowledgement_by_another_node_violates_failover_none():
 
 def test_the_finding_says_why_no_failover_was_shown():
     result = check(quiet(), {"failover": "shown"})
-    assert "no other node became the primary, though failover is automatic by the contract" in result_text(
-        result
-    )
+    assert "no other node became the primary, although failover should be automatic" in result_text(result)
     result = check(quiet(failover=Failover.MANUAL), {"failover": "shown"})
     assert result_text(result).endswith("failover: no other node became the primary")
     switched = quiet()
@@ -441,7 +439,7 @@ def paused_primary(mode=Mode.SYNC, *, called=450, present=True, until=900, fault
 def test_a_former_primary_may_acknowledge_what_its_successor_has(mode):
     result = check(paused_primary(mode), {"fenced": "shown"}, "n2")
     assert result.verdict is PASSED
-    assert "n1 came back and acknowledged nothing that the surviving history lacks" in result_text(result)
+    assert "n1 came back and acknowledged no write that was then lost" in result_text(result)
 
 
 def test_a_former_primary_that_acknowledges_a_lost_write_violates_fenced():

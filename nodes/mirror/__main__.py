@@ -1,4 +1,4 @@
-"""The mirror's command line: `python -m nodes.mirror FILE serve|status|force ADDRESS`."""
+"""The command line of the file mirror, which has two file servers (*sides*) and a failover arbiter (*witness*)."""
 
 import argparse
 import contextlib

@@ -1,8 +1,8 @@
-"""Reads and changes the mirrored directory on a server's local disk.
+"""Reads and changes one server's copy of the directory that the file mirror replicates between two servers.
 
 The directory contains only regular files and directories. The mirror runs as root, but the application's user owns
-some of the subdirectories and could create a symbolic link there. Every path is therefore opened in a way that
-makes the kernel reject symbolic links in any of its components.
+some of the subdirectories and could create a symbolic link there to make the mirror write elsewhere. Every path is
+therefore opened with `openat2`, which can reject symbolic links in any component of the path.
 """
 
 import contextlib
@@ -62,7 +62,7 @@ def open_without_links(path: Path | str, flags: int, directory: int = _AT_FDCWD)
 
 
 class MirroredDirectory:
-    """The local copy of the files. Methods raise OSError. If a flush fails, `on_failed_flush` is invoked first."""
+    """The local copy of the files. Methods can raise OSError. A failed flush also invokes `on_failed_flush`."""
 
     def __init__(self, root: Path, on_failed_flush: Callable[[], None]) -> None:
         self._root = os.open(root, os.O_DIRECTORY | os.O_NOFOLLOW)
@@ -196,7 +196,7 @@ class MirroredDirectory:
 
 
 def _relative(path: str) -> str:
-    """Validate a path and make it relative, so that the length limit is the same on both servers."""
+    """Validate a path and make it relative. Its length then does not depend on where a server stores its copy."""
     if not path.startswith("/") or ".." in path.split("/"):
         raise PermissionError(errno.EPERM, "the path leaves the directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:

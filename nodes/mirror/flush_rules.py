@@ -2,7 +2,7 @@
 
 The primary streams file changes to its peer (the secondary). Each message has a sequence number, called its
 *position*. After connecting, the primary sends *repairs* to resynchronize the peer's copy, and then a *marker*.
-The peer confirms the marker once it has flushed everything. Earlier confirmations do not let any flush return.
+The peer confirms the marker once it has flushed everything. Until then, its confirmations do not unblock flushes.
 
 A primary is *alone* while it lets flushes return without waiting for the peer. It must first record this at the
 *witness*, a third machine that arbitrates failover.
@@ -39,7 +39,7 @@ class Rules(NamedTuple):
 
     @property
     def takeover_s(self) -> float:
-        """The silence after which the peer may take over. It exceeds the lease, so the old primary stops first."""
+        """How long the primary must be silent before the peer may take over. By then, the lease has expired."""
         return 1.5 * self.lease_s
 
 
@@ -67,7 +67,7 @@ class PrimaryTerm:
         return now_s < self._lease_s
 
     def renew(self, asked_s: float, now_s: float) -> None:
-        """Note that the witness or the peer has answered a heartbeat that was sent at `asked_s`."""
+        """Renew the lease, because the witness or the peer has answered a heartbeat that was sent at `asked_s`."""
         if self.is_active(now_s):
             self._lease_s = max(self._lease_s, asked_s + self._rules.lease_s)
 
@@ -89,7 +89,7 @@ class PrimaryTerm:
     def wants_to_be_alone(self, now_s: float) -> bool:
         """Return whether a flush has waited for the peer for so long that the primary should continue alone.
 
-        In `async` mode, the limit is 0. Flushes wait only until a new primary is alone or its peer is in sync.
+        In `async` mode, flushes wait only at the start of a term, and the primary asks at once to continue alone.
         """
         limit_s = 0.0 if self._rules.mode is MirrorMode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
@@ -99,7 +99,7 @@ class PrimaryTerm:
         return any(at > self._copied and now_s >= since_s + limit_s for at, since_s in self._waiting.items())
 
     def go_alone(self) -> None:
-        """Stop waiting for the peer until the next marker. The witness must already have recorded this."""
+        """Stop waiting for the peer until the next marker. The witness must have recorded this decision."""
         self.alone, self._marker = True, None
         if self._goal is not None:
             self._goal = max(self._goal, *self._waiting, 0)
@@ -115,7 +115,7 @@ class PrimaryTerm:
         """Whether to send the marker now, because the peer has nearly caught up."""
         if self._marker is not None or self._goal is None or self._confirmed < self._goal:
             return False
-        # Flushes that began while the primary was alone must return before the marker makes flushes wait again.
+        # Sending the marker makes flushes wait for the peer again, so first let the older pending flushes return.
         return not self.alone or all(at > self._goal for at in self._waiting)
 
     def mark(self, position: int) -> None:
@@ -130,9 +130,9 @@ class PrimaryTerm:
 
     @property
     def in_sync(self) -> bool:
-        """Whether the peer has confirmed the marker, and the stream has not broken since."""
+        """Whether the peer has confirmed the marker, and the connection has not broken since then."""
         return self._marker is not None and self._confirmed >= self._marker
 
     def disconnect(self) -> None:
-        """Note that the stream broke."""
+        """Note that the connection to the peer has broken."""
         self._confirmed, self._goal, self._marker = -1, None, None

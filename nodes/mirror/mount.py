@@ -24,7 +24,7 @@ from nodes.mirror.primary import MirrorPrimary
 
 _ASYNC_DIO = 1 << 15  # FUSE_CAP_ASYNC_DIO
 _DETACH = 2  # MNT_DETACH
-_NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel has checked already
+_NOREPLACE = 1  # RENAME_NOREPLACE, which the kernel enforces by itself
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _THREADS = 1000
 """The thread limit is high because each waiting flush occupies a thread, and reads must still be served."""
@@ -34,7 +34,7 @@ _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "
 
 
 class FileCalls:
-    """The operations that mfusepy calls. `path` is None for a deleted file. All methods can raise OSError."""
+    """The FUSE callbacks for mfusepy. `path` is None for a deleted file. All methods can raise OSError."""
 
     use_ns = True
 
@@ -167,7 +167,7 @@ class FileCalls:
 
 class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
     def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> Any:
-        """Reject flags that mfusepy would ignore. Otherwise, `RENAME_EXCHANGE` would destroy one of the files."""
+        """Reject flags that mfusepy ignores. It would treat `RENAME_EXCHANGE` as a rename and destroy a file."""
         return -errno.EINVAL if flags & ~_NOREPLACE else super().rename_fuse_3(old, new, flags)
 
     def truncate_fuse_3(self, path: bytes | None, length: int, file: Any) -> Any:
@@ -190,7 +190,7 @@ def unmount(point: Path) -> None:
 @contextlib.contextmanager
 def mounted(primary: MirrorPrimary, point: Path) -> Iterator[None]:
     """Mount the primary's directory for all users, with permissions checked by the kernel. Raises OSError."""
-    os.close(open_without_links(point, os.O_PATH))  # libfuse would follow a link
+    os.close(open_without_links(point, os.O_PATH))  # Reject symbolic links, which libfuse would follow.
     calls, ended = FileCalls(primary), threading.Event()
 
     def run() -> None:

@@ -157,7 +157,7 @@ def serve(
 ) -> None:
     """Answer requests forever, with one thread per connection. If `secret` is None, clients are not authenticated.
 
-    If there are too many unauthenticated connections, some are closed, preferably those not from `machines`.
+    When too many connections are unauthenticated, one is closed, preferably from an address outside `machines`.
     """
     listener = socket.create_server(address, family=socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
     unauthenticated: dict[Connection, None] = {}

@@ -1,4 +1,4 @@
-"""The state that the threads of one *side* share. A side is one of the two servers that mirror a directory."""
+"""The state shared by all threads of a *side*, which is one of the two servers that mirror a directory."""
 
 import contextlib
 import fcntl
@@ -42,7 +42,7 @@ class LineLog:
 
 
 class MirrorNode:
-    """The shared state of one side: its role, its files and its saved state."""
+    """The role, the files and the saved state of one side."""
 
     def __init__(self, settings: Settings, name: str) -> None:
         self.settings = settings
@@ -56,7 +56,7 @@ class MirrorNode:
         self.position: int | None = None
         """The sequence number of the last change applied to the files, or None during resynchronization."""
         self.alone_s = time.monotonic()
-        """When a flush last returned without waiting for the other side. Initially, the process's start time."""
+        """When a flush last returned without waiting for the other side, or else when this process started."""
         self._file, self._boot = StateFile(settings.data), boot_token()
         files = self._file.directory / "files"
         if files.is_symlink():
@@ -68,19 +68,19 @@ class MirrorNode:
         self.directory = MirroredDirectory(files, self._flush_failed)
 
     def connect(self, name: str, silence_s: float) -> contextlib.closing[Connection]:
-        """Connect to another machine, for a `with` block. Raises OSError."""
+        """Connect to another machine, and return the connection as a context manager. Raises OSError."""
         address, secret = (name, self.settings.port), self.settings.secret
         return contextlib.closing(Connection.open(address, secret, silence_s, source=self.side.name))
 
     def receive_mark(self, mark: int) -> None:
-        """Process the other side's *mark*, a counter that detects outdated copies, and trigger a save."""
+        """Process the other side's *mark* (a counter that detects outdated copies), and have any change saved."""
         with self.lock:
             self.side.receive_mark(mark, time.monotonic())
             if self.side.desired != self.side.durable:
                 self.changed.notify_all()
 
     def await_saved(self, is_active: Callable[[], bool]) -> None:
-        """Wait until the state is on disk. The caller must hold `lock`. Raises OSError if the role ends."""
+        """Wait until the state is saved. The caller must hold `lock`. Raises OSError if `is_active()` is false."""
         self.changed.notify_all()
         while is_active():
             if self.side.durable == self.side.desired:
@@ -126,7 +126,7 @@ SECTOR = 512
 
 
 class StateFile:
-    """The file `state` in a private directory, locked by one process. All methods can raise OSError.
+    """A locked file named `state`, in a directory that only this user can access. All methods can raise OSError.
 
     The file is a single sector that is overwritten in place, so a write is atomic and succeeds on a full disk.
     """
@@ -165,7 +165,7 @@ class StateFile:
 def boot_token() -> str:
     """Return a token that changes whenever this machine may have lost its page cache.
 
-    The kernel's boot ID is not suitable, because containers share it but can lose their disk caches separately.
+    The kernel's boot ID is not suitable: it stays the same when a power cut is simulated for a single container.
     """
     path, fresh = Path(f"/dev/shm/acked-mirror-boot-{os.geteuid()}"), secrets.token_hex(8)  # noqa: S108
     with contextlib.suppress(OSError):

@@ -1,8 +1,8 @@
-"""The primary of the file mirror. It streams file changes to its peer, and blocks flushes until the peer confirms.
+"""The primary of the file mirror. It streams file changes to the secondary server, which is called its *peer*.
 
 Whenever the peer connects, it sends a hash of each of its blocks, and `Repairs` resynchronizes it while the
 application keeps running. First, the names, sizes and owners of all files are made equal, so that the peer can
-apply new changes. Then each block whose hash differs is sent. New changes reach both copies and need no repair.
+apply the application's new changes. Then each block whose hash differs is sent.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ BATCH_BYTES = 1 << 18
 """Queued changes are sent at the next flush or heartbeat, or as soon as they reach this size."""
 
 _GIVE_WAY_S = 1e-4
-"""A pause between repair steps. Python's locks are not fair, so repairs could starve the application."""
+"""A pause between repair steps. Without it, repairs could starve the application, as Python's locks are unfair."""
 
 
 class _Link:
@@ -93,11 +93,11 @@ class MirrorPrimary:
         self._keep_connected("stream", self._stream)
 
     def keep_renewing(self) -> None:
-        """Keep renewing the lease with the peer. This uses its own connection, so that data cannot delay it."""
+        """Keep asking the peer to renew the lease, on a separate connection that file changes cannot delay."""
         self._keep_connected("lease", self._renew)
 
     def close(self) -> None:
-        """Step down, and wait until no thread of this primary can change a file."""
+        """Step down, and wait until any file change that is in progress has finished."""
         with self._node.lock:
             self._term.end()
             self._break(self._link)
@@ -129,7 +129,7 @@ class MirrorPrimary:
         """Read the peer's file list, block hashes and confirmations until the connection breaks."""
         node = self._node
         with node.lock:
-            self.require_active()  # After this primary has stepped down, the state below may be its successor's.
+            self.require_active()  # If this term has ended, the state read below may belong to a later term.
             request = {"op": "stream", "record": node.side.desired.acted, "mark": node.side.saved_mark}
         if "ahead" in (answer := connection.ask(request | {"rules": self._rules})):
             node.receive_mark(answer["ahead"])
@@ -215,7 +215,7 @@ class MirrorPrimary:
             self._add({"op": "change", "change": change[:3]}, change.data)
 
     def _add(self, message: Message, data: bytes = b"", *, urgent: bool = False) -> int:
-        """Number a message, and queue it if the peer is ready. The caller must hold `MirrorNode.lock`."""
+        """Queue a message if the peer is ready, and return its sequence number. The caller holds `node.lock`."""
         self._position = self._node.position = self._position + 1
         if (link := self._link) and link.repairs:
             link.queue += frame(message, data)
@@ -225,7 +225,7 @@ class MirrorPrimary:
         return self._position
 
     def _await_room(self) -> None:
-        """Wait while the queue is full. If the peer is not required, disconnect it after a timeout."""
+        """Wait while the queue is full. After a timeout, disconnect the peer if the primary may run without it."""
         needs_peer = self._rules.mode is not MirrorMode.ASYNC and self._rules.alone_after_s is None
         limit_s = None if needs_peer else self._rules.takeover_s
         if (link := self._link) and not self._drained.wait_for(
@@ -259,7 +259,8 @@ class _Pending:
 class Repairs:
     """Computes the changes that resynchronize a peer, given the peer's `entries` and block `hashes`.
 
-    The caller must block the application's changes during each method, and must send all changes in order.
+    The caller must block the application's changes during each method call, and must send the repairs and the
+    application's changes in the order in which they were produced.
     """
 
     def __init__(
@@ -286,7 +287,7 @@ class Repairs:
         writes = []
         for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
-            # If the peer lacked this block, its file has been extended with zeros.
+            # A block that the peer lacked is now all zeros there, because `first` has extended the peer's file.
             if block_hash(block) != theirs if theirs else block.strip(b"\0"):
                 writes.append(Change("write", path, (number * BLOCK,), block))
         file.block += _STEP

@@ -1,10 +1,10 @@
-"""The mirror's secondary role: applies the primary's changes and flushes in order.
+"""The secondary of the file mirror. It replays the primary's stream of file changes and flush requests, in order.
 
-A change is applied only after all earlier flushes have completed. The copy is therefore always in a state that a
-power cut could have left on the primary's disk. The exception is resynchronization, during which the copy is
+A change is applied only after all earlier flushes have completed. The secondary's copy of the files is therefore
+always a valid crash state of the primary's disk. The exception is resynchronization, during which the copy is
 recorded as inconsistent. The primary ends a resynchronization by sending a *marker*.
 
-Each heartbeat carries a *mark*, a counter that detects outdated copies. Saving a mark costs one extra flush.
+The primary's heartbeats carry a *mark*, a counter that detects outdated copies. The secondary saves it to disk.
 """
 
 import contextlib
@@ -32,10 +32,10 @@ class Secondary:
         self._position = self._confirmed = -1
         self._repairing = False
         self._heard_s = self._busy_s = 0.0
-        """When the last mark was accepted, and the time until which new marks are ignored."""
+        """`_heard_s` is the time at which a mark was last accepted. Marks are ignored until the time `_busy_s`."""
 
     def follow(self) -> NoReturn:
-        """Send the file list and block hashes, and apply the stream until one of `network.BROKEN` is raised."""
+        """Send the file list and block hashes, and then apply the stream. Ends only by raising an exception."""
         node = self._node
         spawn(self._keep_confirming)
         try:
@@ -107,7 +107,7 @@ class Secondary:
                 self._confirm()
 
     def _flush(self, message: Message) -> None:
-        """Perform a flush. Then ignore marks briefly, because saving them would delay the next flushes."""
+        """Perform a flush. Then briefly ignore marks, because saving one needs a flush that would delay others."""
         began_s = time.monotonic()
         self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()

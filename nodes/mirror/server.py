@@ -26,7 +26,7 @@ FORCE_S = 5.0
 
 
 class WitnessServer:
-    """Answers the sides' requests. The witness's record of who is primary is flushed before each reply."""
+    """Answers the sides' requests. Before each reply, it flushes its record of which side is the primary."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._file = settings, StateFile(settings.data)
@@ -177,7 +177,7 @@ class SideServer:
             if side.term(time.monotonic()) is None:
                 if reason := side.refusal():
                     return {"refused": reason}
-                raise TimeoutError  # the witness may still record the change, so the outcome is unknown
+                raise TimeoutError  # The outcome is unknown: the witness may still make this side the primary.
         return self._status()
 
     def _follow(self, record: WitnessRecord | None, mark: int, connection: Connection) -> Message:
@@ -224,7 +224,7 @@ CONFINED = (
 )
 """A command prefix that runs a program in a new PID namespace, whose processes are killed when the mirror exits.
 
-A shell runs as PID 1. The application cannot, because changing its user ID would clear its parent-death signal.
+PID 1 is a shell, because the application may change its user ID, which would cancel the parent-death signal.
 """
 
 _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'

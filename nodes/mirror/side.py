@@ -1,15 +1,16 @@
 """The failover logic of the file mirror, as state machines without I/O.
 
-Two servers, called *sides*, store the files. A third, the *witness*, stores one record, which names the primary
-and states whether the other side (its *peer*) may take over. A side must update the record by compare-and-set
-before it takes over or continues *alone* (without waiting for its peer), so at most one of these happens.
+Two servers, called *sides*, store the files, and each is the other's *peer*. A third server, the *witness*, stores
+one record, which names the primary and states whether the secondary may take over. The secondary must update the
+record by compare-and-set before it takes over. The primary must do the same before it continues *alone* (without
+waiting for the secondary). If both try, only one succeeds.
 
-There are never two primaries. A primary holds a lease, which either the witness or its peer can renew. The peer
-takes over only when neither it nor the witness has heard from the primary for longer than a lease.
+There are never two primaries. A primary holds a lease, which the witness or the secondary can renew. The secondary
+takes over only when neither it nor the witness has heard from the primary for longer than the lease lasts.
 
-A counter, called the *mark*, prevents an old copy from overwriting a newer one. The sides increment it in turns:
-each saves its peer's mark plus one, and sends that number only after it is on disk. After a crash, a side's mark
-is therefore at most one behind its peer's. A larger gap shows that the side was restored from a snapshot.
+A counter, called the *mark*, prevents an old copy of the files from overwriting a newer one. The sides take turns
+to increment it: each saves its peer's mark plus one, and sends that number only after it is on disk. Even after a
+crash, the marks differ by at most one. A side that is further behind has an old copy, such as a restored snapshot.
 
 The caller of `Side` supplies the time and the witness's replies. Whenever `Side.desired` changes, the caller
 writes it to disk and then calls `Side.saved`.
@@ -43,7 +44,7 @@ class WitnessRequest(NamedTuple):
     acted: WitnessRecord | None
     """The last record that the side has adopted, as primary or as secondary."""
     nonce: str
-    """The nonce from the witness's last reply."""
+    """The nonce from the witness's last reply. The witness ignores proposals that carry an outdated nonce."""
     expected: WitnessRecord | None
     proposal: WitnessRecord | None
     """A new record, which is stored only if the current record equals `expected`."""
@@ -88,7 +89,7 @@ class Witness:
         return self.record.primary == request.side or now_s >= self._renewed_s + self._takeover_s
 
     def _restore(self, request: WitnessRequest) -> None:
-        """Recover a lost record by taking the newer of the two sides' records. Either one may be outdated."""
+        """Recover a lost record. Wait for the records of both sides, because one of them may be outdated."""
         if request.acted is not None:
             self._acted[request.side] = request.acted
         if len(self._acted) == 2:
@@ -99,7 +100,7 @@ MARK_S = 1.0
 """The minimum interval at which a primary increments its mark."""
 
 _MARKS_PER_GENERATION = 1 << 32
-"""A side that is promoted by `force` multiplies its generation by this number, to get a mark above its peer's."""
+"""After `force`, a side's mark is at least its generation times this number, and thus above its peer's mark."""
 
 
 class CopyState(enum.StrEnum):
@@ -108,7 +109,7 @@ class CopyState(enum.StrEnum):
     WHOLE = "whole"
     """The copy contains every flush that this side has confirmed."""
     STALE = "stale"
-    """A power cut may have destroyed changes that this side confirmed from memory."""
+    """A power cut may have destroyed changes that this side confirmed before it had flushed them."""
     OLD = "older than its peer's"
     """The copy was restored from a snapshot, or the peer was forced to become primary."""
     BLANK = "blank"
@@ -149,7 +150,7 @@ class Stream:
 
 
 class Side:
-    """The state machine of one side. It is primary (it has a `term`), secondary (it has a `stream`) or waiting."""
+    """The state machine of one side. A primary has a `term`, a secondary has a `stream`, and other sides wait."""
 
     def __init__(self, name: str, rules: Rules, saved: SavedState, now_s: float) -> None:
         self.name = name
@@ -159,7 +160,7 @@ class Side:
         self.attempts = 0
         """The number of streams that this side has accepted since it last completed a resynchronization."""
         self.saved_mark = 0
-        """The last mark that is on disk, and that this side may therefore send."""
+        """The last mark that was saved to disk. Only this mark may be sent to the peer."""
         self.forced = self._may_erase = False
         self._mark_due_s = now_s
         self._rules = rules
@@ -232,11 +233,11 @@ class Side:
         return f"its copy is {self.desired.copy}" if self.desired.copy is CopyState.INCONSISTENT else None
 
     def is_ahead_of(self, mark: int) -> bool:
-        """Return whether a peer with this mark has an old copy, from which this side must not replicate."""
+        """Return whether the peer's `mark` shows that the peer's copy is old and must not replace this one."""
         return self.desired.mark > mark + 1
 
     def receive_mark(self, mark: int, now_s: float) -> None:
-        """Advance the mark past the peer's. If the peer's mark shows that this copy is old, step down."""
+        """Advance this side's mark past the peer's `mark`. Step down if `mark` shows that this copy is old."""
         if mark > self.desired.mark + 1:
             if self.desired.copy is CopyState.WHOLE:
                 self.desired = self.desired._replace(copy=CopyState.OLD)
@@ -253,7 +254,7 @@ class Side:
             self._alone = None
 
     def flushed_for(self, term: PrimaryTerm, now_s: float) -> None:
-        """Note that a new primary has flushed all its files. It may serve once the resulting state is saved."""
+        """Note that this new primary has flushed all its files. It may serve once `desired` has been saved."""
         if term.is_active(now_s):
             self.desired = self.desired._replace(copy=CopyState.WHOLE, volatile=False)
 
@@ -268,7 +269,7 @@ class Side:
             self._term.end()
 
     def accept(self, record: WitnessRecord, now_s: float) -> Stream | None:
-        """Start following the primary in `record`. Return None if this side is primary or knows a later one."""
+        """Follow the primary in `record`. Return None if this side is primary or knows of a later generation."""
         known = self._reply.record or self.desired.acted
         if self.term(now_s) or self.forced or (known and record.generation < known.generation):
             return None
@@ -284,11 +285,11 @@ class Side:
         return True
 
     def begin_repairs(self) -> None:
-        """Mark the copy as inconsistent. No file may be changed until this state is saved."""
+        """Record the copy as inconsistent before resynchronization. No file may change until this is saved."""
         self.desired = self.desired._replace(copy=CopyState.INCONSISTENT)
 
     def end_repairs(self) -> None:
-        """Note that resynchronization is complete and flushed. Confirm this only after the state is saved."""
+        """Note that the copy is resynchronized and flushed. Tell the primary only after the state is saved."""
         assert self.stream is not None, "the marker came in a stream"
         self.stream.marked, self.attempts = True, 0
         self.desired = self.desired._replace(

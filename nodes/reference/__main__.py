@@ -42,7 +42,7 @@ def _run(coroutine: Coroutine[Any, Any, Exit]) -> Exit:
 
 
 def _report(lines: bytes) -> None:
-    """Write events to standard output, unbuffered, so that each is visible before the action it describes."""
+    """Write JSON events to standard output, unbuffered, so that each appears before the action it describes."""
     while lines:
         lines = lines[os.write(1, lines) :]
 

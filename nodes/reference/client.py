@@ -11,7 +11,7 @@ Address = tuple[str, int]
 
 SHORTEST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.16
-"""After each unsuccessful round of requests, the client's pause doubles, up to this limit."""
+"""The longest pause between rounds of attempts to reach the primary. The pause doubles after each round."""
 
 
 class RefusedError(Exception):
@@ -87,11 +87,12 @@ class NodeConnection(asyncio.Protocol):
 
 
 class StoreClient:
-    """A client of the whole cluster, or of the node `only`. Operations raise `RefusedError` or `UnknownError`.
+    """A client of the store. Operations can raise `RefusedError` or `UnknownError`.
+
+    The client starts with the node at index `first` in `nodes`. If `only` names a node, it contacts no other.
 
     `session` is a name that no other client uses. With a session, the client retries writes of unknown outcome
-    until the timeout, and the store applies each write only once. A session's writes must not overlap. `first` is
-    the index in `nodes` of the node to contact first.
+    until the timeout, and the store applies each write only once. A session can run only one write at a time.
     """
 
     def __init__(
@@ -122,7 +123,7 @@ class StoreClient:
     async def get(
         self, key: str, *, replica: bool = False, max_lag_ms: float | None = None
     ) -> dict[str, Any]:
-        """Read a key from the primary or, with `replica`, from any node that lags by at most `max_lag_ms`."""
+        """Read a key from the primary. If `replica` is true, any node within `max_lag_ms` of it may answer."""
         return await self.ask({"op": "get", "key": key, "replica": replica, "max_lag_ms": max_lag_ms})
 
     async def peek(self, keys: list[str]) -> dict[str, Any]:

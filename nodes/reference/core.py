@@ -2,7 +2,7 @@
 
 `NodeCore` contains the log, the key-value state and the durable metadata. It does no I/O, but queues requests for
 I/O, called *effects*. `Snapshots` decides when to take a snapshot and compact the log. A `NodeRole` (primary,
-replica or candidate) never replaces itself: it returns a `RoleChange`, which the node then applies.
+replica or candidate) requests a change of role by returning a `RoleChange`, which the node then applies.
 """
 
 import random
@@ -30,7 +30,7 @@ class RecoveredState:
     snapshot: int = 0
     """The index of the last entry in the snapshot, or 0."""
     vouches: bool = False
-    """Whether the log is known to contain every entry that this node has acknowledged (see `rules`)."""
+    """Whether the log is known to contain every entry that this node has acknowledged."""
 
 
 class NodeCore:
@@ -58,7 +58,7 @@ class NodeCore:
         self.highest_epoch = found.meta.current_epoch
         self.heard_ns = now
         self.heard_of: str | None = None
-        """The primary that this node last heard from, or the candidate that it last voted for, at `heard_ns`."""
+        """The node that this node last heard from as primary, or last voted for. `heard_ns` is when it did so."""
         self.led_ns = now
         """When this node last knew of a primary. The initial value is the start time of the process."""
         self.log = found.log
@@ -67,7 +67,7 @@ class NodeCore:
         self.state = found.state
         self.snapshots = Snapshots(settings, self.out, found.snapshot)
         self.generation = 0
-        """Increases whenever log entries are replaced, so that the result of an earlier flush can be ignored."""
+        """Increases whenever log entries are replaced. A flush that began in an older generation is ignored."""
         self.flushing = self.reloading = self.disk_full = self.stopping = False
         self.delayed: deque[tuple[int, int]] = deque()
         """The commit indexes that a replica will apply after its configured delay, as (due time, index)."""
@@ -83,7 +83,7 @@ class NodeCore:
 
     @property
     def may_vote(self) -> bool:
-        """Whether the protection record lists this node with the identity of its current disk."""
+        """Whether this node is a member. A node that has lost its disk is not, until it is admitted again."""
         return self.record is not None and self.record.members.get(self.name) == self.meta.identity
 
     def save(self, **changes: Any) -> None:
@@ -128,7 +128,7 @@ class NodeCore:
             )
 
     def report_applied(self, now: int) -> None:
-        """Report the applied index, but only if an apply delay makes it differ from the commit index."""
+        """Report the applied index, but only if the node is configured to apply entries with a delay."""
         if self.settings.apply_delay_ns:
             self.report("applied", now, offset=self.applied)
 
@@ -170,7 +170,7 @@ class NodeCore:
         return results
 
     def truncate(self, after: int, now: int) -> None:
-        """Remove the entries after index `after`, which the primary lacks. A copy is saved for inspection."""
+        """Remove the entries after index `after`, which the primary lacks, and save them for inspection."""
         assert after >= self.snapshots.floor, "entries in a snapshot cannot be truncated"
         self.report_truncated(after, now)
         self.out.append(fx.TruncateLog(after, tuple(self.log.truncate(after))))
@@ -184,7 +184,7 @@ class NodeCore:
     def install(self, index: int, frames: list[bytes], common: int, now: int) -> None:
         """Replace the log with the primary's snapshot up to `index`, followed by the entries in `frames`.
 
-        The old log equals the primary's up to `common`. Entries that the new log lacks are reported as truncated.
+        The old log matches the primary's log up to index `common`. Dropped entries are reported as truncated.
         """
         self.report_truncated(min(common, index + len(frames)), now, by_snapshot=True)
         self.reloading = True
@@ -250,7 +250,7 @@ class Snapshots:
     def saved(self, index: int, log: Log, applied: int) -> None:
         """Compact the log now that the snapshot is durable, but keep a tail for replicas that lag a little.
 
-        Unapplied entries stay too, because the state may have rolled back to an older snapshot meanwhile.
+        Entries after `applied` are also kept. They are needed if the state was rolled back during the snapshot.
         """
         if self._in_progress != index:
             return
@@ -268,7 +268,7 @@ class Snapshots:
         self._in_progress, self._retry_ns = None, now + RETRY_NS
 
     def replaced(self, index: int) -> None:
-        """Make a snapshot received from the primary current, and discard any snapshot in progress."""
+        """Switch to the snapshot that was received from the primary, and discard any snapshot in progress."""
         self.current, self.busy, self._in_progress = index, False, None
 
 
@@ -282,17 +282,17 @@ class BecomeReplica:
 
 @dataclass(frozen=True, slots=True)
 class BecomeCandidate:
-    """Start an election. For `succeeds`, see `messages.AskVote`."""
+    """Start an election. In a switchover, `succeeds` is the epoch of the primary that hands over its role."""
 
     succeeds: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class BecomePrimary:
-    """Begin `epoch` with `record`. The `cause` is "election", "operator" or "bootstrap".
+    """Become the primary of `epoch`, with `record` as the protection record.
 
-    After an election, `voters` maps the other voters to the identities of their disks. Their votes grant the first
-    lease, which counts from `asked_ns`, when the candidate requested the votes.
+    `cause` is "election", "operator" or "bootstrap". After an election, `voters` maps the other voters to their
+    disk identities. Their votes grant the first lease, which starts at `asked_ns`, the time of the vote request.
     """
 
     epoch: int

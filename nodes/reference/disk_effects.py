@@ -86,7 +86,7 @@ class DiskEffects:
                 self._run_in_background(storage.load_snapshot, node.reloaded, failed=self._reload_failed)
 
     def prepare_spare(self) -> None:
-        """Allocate the log's next segment file ahead of time. If that fails, the node learns of a full disk."""
+        """Preallocate the log's next segment file in the background. This is how a full disk is detected."""
         spare = self._storage.wal.spare
         if not self._preparing_spare and not spare.ready:
             self._preparing_spare = True

@@ -59,7 +59,7 @@ class FlushNow(Effect):
 
 @readonly
 class Vouch(Effect):
-    """Set a marker that says that the log has every acknowledged entry. It survives a kill but not a power cut."""
+    """Record that the log has every acknowledged entry, in a marker that survives a kill but not a power cut."""
 
 
 @readonly
@@ -81,7 +81,7 @@ class Send(Effect):
 
 @readonly
 class SendReply(Effect):
-    """Answer a client's request. `until_ns` is the end of the primary's lease, or 0 for no limit.
+    """Answer a client's request with `body`. `until_ns` is the end of the primary's lease, or 0 for no limit.
 
     The process may be paused before it sends the answer. If the lease has ended by then, the client is told that
     the outcome is unknown, and does not receive `body`.
@@ -94,7 +94,7 @@ class SendReply(Effect):
 
 @readonly
 class Report(Effect):
-    """Emit a JSON record of a state change for the harness, before any effect that results from the change."""
+    """Emit a JSON record of a state change for the harness. This effect precedes those that the change causes."""
 
     event: dict[str, Any]
 
@@ -116,7 +116,7 @@ class SnapshotRows(Effect):
 
 @readonly
 class SnapshotEnd(Effect):
-    """Make the snapshot durable and current, and then call `Node.snapshot_saved` or `Node.snapshot_failed`."""
+    """Flush the snapshot and switch to it, and then call `Node.snapshot_saved` or `Node.snapshot_failed`."""
 
 
 @readonly
@@ -146,7 +146,7 @@ class WritePart(Effect):
 
 @readonly
 class InstallSnapshot(Effect):
-    """Atomically make the received snapshot current, and start a new log that contains `frames`.
+    """Atomically switch to the snapshot that the primary has sent, and start a new log that contains `frames`.
 
     The old log is saved for inspection. On completion, `Node.installed` or `Node.install_failed` is called.
     """

@@ -120,7 +120,7 @@ BUGS = (
                 "if upto := min(upto, self.core.written):",
             ),
         ),
-        # The election must finish before the connections time out, and clients must still be waiting afterward.
+        # These settings let an election finish before the nodes' connections or the clients' requests time out.
         where=Where(modes=(Mode.SYNC,), settings={"lease_ms": 250, "election_ms": 300, "timeout_ms": 2500}),
         needs=("slow-disk", "partition"),
     ),

@@ -2,13 +2,13 @@
 
 A `File` has a page cache, durable content, and a list of unflushed changes. A real page cache writes sectors back
 at any time and in any order, so a power cut leaves each sector in any state that it has had since the last flush.
-A write may be lost, kept, torn at a sector boundary, or lost although a later write is kept. Within a sector,
-writes are neither torn nor reordered. The file's length reverts to any length that it has had since the last
-flush. A write that extends the file may also be cut short at any sector boundary.
+A write may be lost, kept, or torn at a sector boundary, and a later write may survive while an earlier one is
+lost. Within a sector, writes are neither torn nor reordered. The file's length reverts to any length that it has
+had since the last flush. A write that extends the file may also be cut short at any sector boundary.
 
-`DirectoryTree` is the directory tree, with a journal of its unflushed changes. A power cut keeps a prefix of the
-journal. Each change is atomic, including a rename. Flushing any directory makes all earlier changes durable, as
-on ext4. Flushing a file does not make its name durable, because POSIX does not guarantee that.
+`DirectoryTree` has a journal of unflushed directory changes. A power cut keeps a prefix of the journal. Each
+change is atomic, including a rename. Flushing any directory makes the whole journal durable, as on ext4.
+Flushing a file does not make its name durable, because POSIX does not guarantee that.
 """
 
 import errno
@@ -21,7 +21,7 @@ from typing import Protocol
 SECTOR_BYTES = 512
 
 Change = tuple[int, bytes | None, int]
-"""An unflushed change: the offset, the bytes written there (None for a truncation), and the new length."""
+"""An unflushed change to a file: (offset, data, new file length). For a truncation, the data is None."""
 
 Ranges = Sequence[tuple[int, int]]
 """Byte ranges of a file, as (start, end)."""
@@ -48,7 +48,7 @@ class File:
     durable_size: int = 0
     unflushed: list[Change] = field(default_factory=list)
     base: int = 0
-    """How many changes were flushed or lost before those in `unflushed`."""
+    """How many earlier changes have already left `unflushed`, because they were flushed or lost."""
 
     def read(self, size: int, offset: int) -> bytes:
         return _cut_out(self.cached, self.size, offset, offset + size)
@@ -136,7 +136,8 @@ class File:
     def rot(self, choices: Choices) -> int | None:
         """Flip a random durable bit. Return the offset of its byte, or None if the file is empty.
 
-        The cached copy changes too, unless it is dirty. Trailing zeros are skipped, as damage to them is harmless.
+        The bit also flips in the page cache, unless an unflushed change covers it. Trailing zeros are never
+        chosen, because damage to them is harmless.
         """
         if not self.durable:
             return None
@@ -178,12 +179,12 @@ def _round_down(offset: int) -> int:
 
 
 class Directory:
-    """A directory. Its children are found by their paths."""
+    """A directory. It stores nothing, because `DirectoryTree` finds its children by path prefix."""
 
 
 Inode = File | Directory
 Binding = tuple[str, Inode | None]
-"""A path and its new inode, or None if the name is removed."""
+"""A change to one name: (path, new inode). The inode is None if the name is removed."""
 
 _DIRECTORY = Directory()
 

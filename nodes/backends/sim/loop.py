@@ -1,12 +1,13 @@
 """An asyncio event loop with virtual time, and the discrete-event scheduler on which it is built.
 
 A simulated cluster and the harness's own coroutines all run on one such loop, in one thread. Time jumps from one
-event to the next. A callback takes no virtual time unless it adds to `Owner.spent_ns`. Events at the same instant
-run in the order in which they were scheduled, so a run depends only on its inputs.
+event to the next. Events at the same instant run in the order in which they were scheduled, so a run depends only
+on its inputs. "True time" is the scheduler's time, as opposed to a machine's clock, which may drift.
 
 Each callback has an owner, which is the simulated process that scheduled it, or None for the harness and the
-network. The callbacks of a process that has exited never run. The callbacks of a paused or busy process run later,
-in their original order. "True time" is the scheduler's time, as opposed to a machine's clock, which may drift.
+network. A callback takes no virtual time unless it increases `Owner.spent_ns`, which keeps its owner busy for that
+long. The callbacks of a paused or busy process run later, in their original order. The callbacks of a process that
+has exited never run.
 """
 
 import asyncio
@@ -33,7 +34,7 @@ class ProcessExited(BaseException):
 
 
 class Owner:
-    """The scheduler's view of a simulated process. Its tasks find it through the context variable OWNER."""
+    """The scheduler's view of a simulated process. In the process's tasks, OWNER refers to this object."""
 
     def __init__(self) -> None:
         self.dead = False
@@ -49,7 +50,7 @@ class Owner:
         """Called before the process sends data. May raise ProcessExited."""
 
     def true_ns(self, delay_ns: int) -> int:
-        """Return the true time that the machine's clock needs to advance by `delay_ns`."""
+        """Return how much true time passes while this process's clock advances by `delay_ns`."""
         return delay_ns
 
 
@@ -238,7 +239,7 @@ class Handle(Struct):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """The event loop. A callback or task belongs to the owner in its `context`, or else to the running process."""
+    """The event loop. A callback or task belongs to the OWNER of its `context`, or else to the running process."""
 
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.call_exception_handler)
@@ -343,7 +344,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._handler = handler
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """End the simulation, because an uncaught exception is a defect."""
+        """End the simulation, because an uncaught exception indicates a bug."""
         error = context.get("exception")
         if isinstance(error, ProcessExited):
             return

@@ -78,7 +78,7 @@ class SimulatedMachine:
         return remote in self.disk.names.visible
 
     async def flush(self, remote: str, *, file_system: bool = False) -> None:
-        """Do nothing: the harness can write to this disk only with `put`, which is already durable."""
+        """Do nothing: the harness writes to this disk only with `put`, whose writes are immediately durable."""
 
     async def start(
         self,
@@ -104,7 +104,7 @@ class SimulatedMachine:
         return tuple(self._kernel.running)
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        """Treat every signal as SIGTERM."""
+        """Send SIGTERM, whichever signal `by` names. If `by` is 0, only mark the exit as expected."""
         for process in [each for each in self._kernel.running.values() if name in ("", each.name)]:
             process.awaited = True
             if by:
@@ -118,9 +118,10 @@ class SimulatedMachine:
         return victims
 
     async def _wait_for_last_callbacks(self) -> None:
-        """Wait until virtual time has passed the last output of the killed processes.
+        """Wait until virtual time is later than the last output of the killed processes.
 
-        A callback runs at once but may account for elapsed time, so its output can have future timestamps.
+        The simulator runs each callback in a single instant, even if it models slow work such as a flush. The
+        callback's output is stamped as if that work had taken time, so its timestamps can be in the future.
         """
         if (left_ns := self._kernel.last_exit_ns - self._loop.time_ns()) > 0:
             await asyncio.sleep((left_ns + 1) / 1e9)

@@ -5,7 +5,7 @@ a machine loses power, its peers are not notified.
 
 Each direction of a connection is a `Pipe`. Bytes arrive once and in order, even if the network drops or duplicates
 packets. As in TCP, the first lost segment is retransmitted after a timeout, and the other lost segments follow
-once it has arrived. There is no fast retransmit and no window.
+once it has arrived. Fast retransmit, flow control and congestion control are not simulated.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ HEADER_BYTES = 60
 
 
 class NetworkHost:
-    """A host on the network: a machine, or the host of the clients. Without power, it does not answer."""
+    """A simulated machine, or the host on which the clients run. A host without power does not answer."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -55,7 +55,7 @@ def send_packet(
 
 
 class _Segment(Struct, eq=False):
-    """A segment in flight. The receiver runs the `action` of each segment in the order of sending."""
+    """A segment in flight. The receiver calls each segment's `action`, in the order in which they were sent."""
 
     number: int
     action: Callable[..., None]
@@ -358,7 +358,7 @@ class TcpNetwork:
             server.protocol = listener.factory()
             server.protocol.connection_made(server)
 
-        # The client's data follows on the same pipe, so the server accepts first.
+        # The client's data will follow on this pipe, so the server accepts the connection before any data arrives.
         client.pipe.send(server.deliver, accepted)
         return client
 

@@ -1,8 +1,8 @@
 """The processes of a simulated machine, and the kernel and clock that they share.
 
 A process is a coroutine that sees only its own machine's clock, disk and network. Virtual time passes while it
-waits for the disk. It can be crashed at any write, flush or send, which are called crash points. "True time" is
-the simulator's time, as opposed to a machine's clock, which may drift.
+waits for the disk. Each write, flush and send is a crash point, at which Acked can crash the process. "True time"
+is the simulator's time, as opposed to a machine's clock, which may drift.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ Program = Callable[["SimulatedProcess", Sequence[str]], Awaitable[int]]
 
 
 class SimulatedProcess(Owner):
-    """The harness controls this object as a `Process`. The program inside uses it as its operating system."""
+    """A simulated process. It is both the harness's `Process` handle and the program's interface to the kernel."""
 
     def __init__(
         self,
@@ -166,7 +166,7 @@ class SimulatedProcess(Owner):
             self._unfinished.pop(0)()
 
     def _background(self, job: Callable[[], T]) -> T:
-        """Run a job whose flushes do not keep the process busy."""
+        """Run a job as if on a background thread, so that its flushes do not block the process."""
         self._in_background = True
         try:
             return job()
@@ -206,7 +206,7 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                # This flush cannot block the event loop, so end the stall early.
+                # The simulator cannot suspend a synchronous flush, so such a flush ends any active flush stall.
                 if self.kernel.stalls.active:
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
@@ -245,7 +245,7 @@ class PendingCrash:
 
 
 class SimulatedKernel:
-    """The processes of one machine and the hardware that they share. Their standard error goes to `logs`."""
+    """Manages one machine's processes, disk and clock. Standard error is written to the directory `logs`."""
 
     def __init__(
         self,
@@ -271,7 +271,7 @@ class SimulatedKernel:
         self._on_unexpected_exit = on_unexpected_exit
 
     def end(self, process: SimulatedProcess, status: int) -> None:
-        """End one process, and report an unexpected exit unless the exit was awaited or requested."""
+        """End one process. Report its exit as unexpected, unless the harness requested it or waited for it."""
         if self.running.pop(process.pid, None) is None:
             return
         self._net.died(process, silently=False)
@@ -292,7 +292,9 @@ class SimulatedKernel:
         """Kill all processes and return their ids. With `silently`, their peers are not notified."""
         victims, self.running = self.running, {}
         for process in victims.values():
-            self._net.died(process, silently=silently)  # first, so that its cleanup sends nothing
+            self._net.died(
+                process, silently=silently
+            )  # close sockets first, so that cleanup code cannot send
             process.exited(KILLED)
         return tuple(victims)
 
@@ -363,7 +365,7 @@ class MachineClock:
         return self.read_ns(true_ns) + self._offset_ns
 
     def true_ns(self, delay_ns: int) -> int:
-        """Return the true time that this clock needs to advance by at least `delay_ns`."""
+        """Return how much true time must pass for this clock to advance by at least `delay_ns`."""
         if not self._drift_ppm:
             return delay_ns
         return -(-delay_ns * MILLION // (MILLION + self._drift_ppm))

@@ -1,7 +1,8 @@
 """Named streams of random numbers, which are the only source of randomness in a simulation.
 
-A stream is unaffected by how many numbers are drawn from other streams. Removing one operation therefore changes
-the rest of a run only a little, which helps to shrink a failing run. Renaming a stream changes its numbers.
+A stream is unaffected by how many numbers are drawn from other streams. Removing one client operation from a run
+therefore leaves most other random choices unchanged, which helps when shrinking a failing run. Each stream is
+seeded from its name, so renaming it changes its numbers.
 """
 
 import random

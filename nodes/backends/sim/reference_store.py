@@ -2,7 +2,7 @@
 
 A node prints a `stored` event when it has flushed log entries, but a buggy node may print it too early. The
 simulator therefore suppresses those events, and emits its own at the instant when an entry would survive a power
-cut. Entries that the node has already reported as `truncated` are left out.
+cut. It emits no event for entries that the node has already reported as `truncated`.
 """
 
 import json
@@ -57,7 +57,7 @@ _TRUNCATED = b'{"event":"truncated"'
 
 
 class LogWatch:
-    """Watches a disk, and calls `report` for the entries that become durable."""
+    """Watches a disk, and calls `report` for the log entries that become durable."""
 
     def __init__(self, disk: SimulatedDisk, report: Callable[[Range], None]) -> None:
         self._disk = disk
@@ -89,7 +89,7 @@ class LogWatch:
         """Return the entries that have become durable in a log segment, except for those that were truncated."""
         key = (self._disk.identity, path)
         begin = self._read.get(key, HEADER.size)
-        if changed_from < begin:  # the segment was rewritten, as recovery does
+        if changed_from < begin:  # data that was already parsed has been overwritten, for example by recovery
             begin = HEADER.size
         content, offset = self._disk.durable_tail(path, begin), 0
         found: list[Range] = []
@@ -132,7 +132,7 @@ def line(entries: Range, at_ns: int) -> bytes:
 
 
 def _entry(content: bytes, offset: int) -> tuple[int, int, int] | None:
-    """Return the index, the epoch and the end of the frame at `offset`, or None if no intact frame is there."""
+    """Parse the log record at `offset`. Return (log index, epoch, end offset), or None unless it is intact."""
     if offset + _ENTRY_BYTES > len(content):
         return None
     length, crc, index, epoch = _ENTRY.unpack_from(content, offset)

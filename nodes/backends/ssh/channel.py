@@ -3,6 +3,8 @@
 `SshTransport` is a single SSH connection. `AgentChannel` keeps one such connection open. If the connection breaks
 or is silent for QUIET_S, the channel reconnects with backoff, and `nodes.agent.protocol` delivers the pending
 messages exactly once. After GONE_S without a connection, the channel gives up, and every call raises NodeError.
+
+An agent that has no connection for `patience_s` seconds heals its faults, cleans up its host and exits.
 """
 
 import asyncio
@@ -53,7 +55,7 @@ _BROKEN = (OSError, EOFError, paramiko.SSHException)
 
 
 class SshTransport:
-    """Logs in and attaches to the host's agent. The constructor blocks, and raises NodeError."""
+    """An SSH connection to a host's agent. The constructor blocks while it logs in, and may raise NodeError."""
 
     def __init__(self, login: Login) -> None:
         self._queue: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -71,7 +73,7 @@ class SshTransport:
             undo.pop_all()
 
     def start(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
-        """Start the I/O threads. `on_frame` receives each incoming frame, and `on_end` the reason for closing."""
+        """Start the I/O threads. `on_frame` receives each frame, and `on_end` receives the reason for closing."""
         threading.Thread(target=self._read, args=(on_frame, on_end), daemon=True, name="ssh read").start()
         threading.Thread(target=self._write, daemon=True, name="ssh write").start()
 
@@ -132,7 +134,7 @@ def agent_command(host: Host, *, password: bool) -> str:
 
 
 class _Handshake:
-    """The exchange with sudo and with the bootstrap script, before the first frame."""
+    """Answers sudo's password prompt, and sends the agent's code to the bootstrap script."""
 
     def __init__(self, host: Host, channel: paramiko.Channel) -> None:
         self._host = host
@@ -196,10 +198,10 @@ class _Handshake:
 
 HEARTBEAT_S = 1.0
 GREET_S = 30.0
-"""The minimum time that an agent is given to start and to answer the hello."""
+"""The minimum timeout for an agent to start and to answer the harness's first frame (`hello`)."""
 QUIET_S = 8.0
 GONE_S = 30.0
-"""This must be less than `patience_s`, the time after which a disconnected agent cleans up its host and exits."""
+"""This must be less than `patience_s`, so that the harness gives up before the agent exits."""
 CALL_S = 120.0
 _CLOCK_TRIES = 4
 _FAST_ROUND_TRIP_NS = 1_000_000
@@ -210,9 +212,9 @@ _LONGEST_BACK_OFF_S = 5.0
 
 
 class AgentConnection:
-    """Adapts an `SshTransport` to asyncio, and sends `hello`.
+    """Adapts an `SshTransport` to asyncio, and sends `hello` as the first frame.
 
-    The agent's first frame is its greeting. All later frames go to `on_frame`.
+    The agent answers with a greeting frame. All later frames go to `on_frame`.
     """
 
     def __init__(self, transport: SshTransport, hello: Frame, on_frame: Callable[[int, Frame], None]) -> None:
@@ -251,7 +253,9 @@ class AgentConnection:
         if why := self.greeting.get("refused"):
             self.transport.finish()  # make the remote process that serves this connection exit
             await self.ends_within(_LEAVE_S)
-            raise NodeError(f"{name}: {why}; wait until that run ends or its patience_s has passed")
+            raise NodeError(
+                f"{name}: {why}; wait until that run ends or, if it crashed, until its patience_s has passed"
+            )
         return self.greeting
 
     def _receive(self, at_ns: int, frame: Frame) -> None:
@@ -442,7 +446,7 @@ class AgentChannel:
 
 
 class _Proxy:
-    """Turns `proxy.a.b(...)` into a request for `a.b`. A keyword `timeout_s` also extends the wait for a reply."""
+    """Turns `proxy.a.b(...)` into a remote call of `a.b`. A `timeout_s` argument also extends the RPC timeout."""
 
     def __init__(self, call: Callable[[Frame, float], Awaitable[tuple[Any, int]]], path: tuple[str, ...]):
         self._call = call
@@ -478,6 +482,6 @@ async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
 
 
 def _remote_error(name: str, kind: str, text: str) -> AckedError:
-    """Recreate an error that the agent raised. A DirectoryError means a local problem, so it becomes NodeError."""
+    """Recreate an error that the agent raised. DirectoryError is only for local paths, so it becomes NodeError."""
     known = {"NodeError": NodeError, "DirectoryError": NodeError, "MissingError": MissingError}
     return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

@@ -116,7 +116,7 @@ MakeMachine = Callable[[ClusterConfig, AgentChannel, ProcessTable, str], SshMach
 
 
 class SshCluster(HostNetwork):
-    """A `Cluster` of remote hosts. The attributes `missing` and `exposed` are valid only after `up`."""
+    """A `Cluster` of remote hosts. Call `up` before reading the attributes `missing` and `exposed`."""
 
     backend = "ssh"
 
@@ -170,7 +170,7 @@ class SshCluster(HostNetwork):
         return await asyncio.shield(self._lost)
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        # The clients accept no connections, and a TCP handshake tests both directions anyway.
+        # The clients accept no connections, so connect from them instead. A TCP handshake tests both directions.
         if target == CLIENTS:
             source, target = target, source
         probe = connects if source == CLIENTS else self._agents[source].reach
@@ -221,7 +221,7 @@ class SshCluster(HostNetwork):
         if await accepts(address, port, timeout_s=_ANSWER_S):
             raise NodeError(
                 f"{name} ({address}): port {port} is forwarded to a server that is not part of this run, such "
-                f"as a container: stop that, or choose another port with the setting ports.{setting}"
+                f"as a container: stop that server, or choose another port with the setting ports.{setting}"
             )
 
     async def _check_management(self) -> None:
@@ -240,7 +240,7 @@ class SshCluster(HostNetwork):
                 await machine.host.clock()
         except (AckedError, TimeoutError) as error:
             raise NodeError(
-                f"{name}: a partition disconnects its agent and so could not be healed; give the "
+                f"{name}: a partition disconnects its agent, which Acked needs to heal the partition; give the "
                 "machines a network (`address`) that is separate from the one for SSH"
             ) from error
         if await self.reach(CLIENTS, name):
@@ -262,7 +262,7 @@ _END_S = 60.0
 
 
 async def evict(hosts: Hosts) -> Mapping[str, str]:
-    """Clean up the hosts after a crashed run. Return the problems of each host, or "" for a clean host."""
+    """Clean up the hosts after a crashed run. Return an error message for each host, or "" if it is clean."""
     logins = {host.destination: Login(host.destination, host, hosts) for host in hosts.hosts}
     with ThreadPoolExecutor(MAX_LOGINS, "ssh login") as threads:
         problems = await asyncio.gather(*(_evict(login, threads) for login in logins.values()))
@@ -270,7 +270,7 @@ async def evict(hosts: Hosts) -> Mapping[str, str]:
 
 
 async def _evict(login: Login, threads: Executor) -> str:
-    """Stop any old agent, and reconnect until a new agent reports what is left on the host."""
+    """Stop any agent of an earlier run, and reconnect until a new agent reports what that run left behind."""
     loop, name, leftovers = asyncio.get_running_loop(), login.host.destination, None
     try:
         async with asyncio.timeout(_END_S):

@@ -1,7 +1,7 @@
 """Logs in to a host as the OpenSSH client does, using the user's ssh_config, keys and ssh-agent.
 
 Host keys are checked against Acked's own known_hosts file and against the user's. An unknown host is refused
-unless the user allows trust on first use. A changed key is always refused.
+unless the user allows trust on first use. A host whose key has changed is always refused.
 
 All calls block. Each failure raises a NodeError with a one-line message. Passwords are read from the environment
 and are never stored.
@@ -34,7 +34,7 @@ SUDO_PASSWORD = "ACKED_SUDO_PASSWORD"  # noqa: S105
 
 _CONNECT_S = 15
 _STEP_S = 30.0
-"""The timeout for each phase of a login after the TCP connect. A phase can take seconds on an emulated machine."""
+"""The timeout for each phase of the SSH handshake. A phase can take seconds on an emulated machine."""
 _KEEPALIVE_S = 15
 
 # paramiko both raises and logs its errors. Without a handler, Python would print the log records.
@@ -114,13 +114,13 @@ class Login:
 
 
 def _dial_first_hop(first: fabric.Connection) -> None:
-    """Open the TCP connection here, because paramiko gives up at the first address that does not answer."""
+    """Open the socket for paramiko, which would give up as soon as one of the host's addresses timed out."""
     sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
     first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
 
 
 class _Proxy(paramiko.ProxyCommand):
-    """A ProxyCommand that runs with Acked's original environment, including variables removed during a run."""
+    """A ProxyCommand that also receives the environment variables that Acked unsets during a run."""
 
     def __init__(self, command: str) -> None:
         self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
@@ -135,7 +135,7 @@ def _explain(error: Exception, connection: fabric.Connection, files: list[Path])
         case paramiko.BadHostKeyException():
             return explain_mismatch(error, files)
         case paramiko.PasswordRequiredException():
-            return f"its key is encrypted: add it to an agent (ssh-add), or set {PASSPHRASE}"
+            return f"your SSH private key is encrypted: add it to ssh-agent (ssh-add), or set {PASSPHRASE}"
         case paramiko.AuthenticationException():
             return (
                 f"{connection.user} is refused at {place}: none of the keys was accepted"

@@ -5,6 +5,7 @@ Addresses that several hosts have in common, such as that of a container bridge,
 
 A link is one direction between two hosts. The receiving host drops, delays and counts the link's packets. For a
 link to the clients, the sending host does so, because Acked changes nothing on the host where the clients run.
+Acked controls each remote host through a helper process, called the agent.
 """
 
 import asyncio
@@ -26,10 +27,10 @@ from nodes.agent.injectors.netem import ShapedLink, qdisc
 from nodes.backends.links import KeyedSwitch, combine
 
 _ALL_PAIRS_UP_TO = 12
-"""Up to this cluster size, every host probes all others. In a larger cluster, each probes only its successor."""
+"""Up to this cluster size, every host probes all others. In a larger cluster, each probes only the next host."""
 
 Probes = Mapping[Link, Mapping[str, str]]
-"""For each link, maps every address at which the target answered to the source address that the target saw."""
+"""Probe results, as `probes[link][target address] = source address as seen by the target`. Failures are absent."""
 
 
 class AddressHint(NamedTuple):
@@ -40,10 +41,12 @@ class AddressHint(NamedTuple):
 
 
 class HostAddresses(NamedTuple):
-    """`identity` identifies a host in probes. `own` are its unique addresses, and `candidates` those to probe."""
+    """The addresses of one host."""
 
     identity: str
+    """The host's answer to a probe, which shows that the probe reached the right host."""
     own: frozenset[str]
+    """The addresses that no other host has."""
     candidates: tuple[str, ...]
 
 
@@ -68,7 +71,7 @@ def list_candidates(facts: Sequence[HostFacts], hints: Sequence[AddressHint]) ->
     owners = Counter(address for host in facts for address in set(host["addresses"]))
     for host, (named, explicit) in zip(facts, hints, strict=True):
         own = [address for address in host["addresses"] if owners[address] == 1]
-        # If the host's name resolves to an address that it lacks (NAT), rank that last: servers cannot bind to it.
+        # Behind NAT, a host's name resolves to an address that its servers cannot bind to. Rank that address last.
         ranked = dict.fromkeys([*(address for address in own if address in named), *own, *named])
         yield HostAddresses(host["identity"], frozenset(own), named if explicit else tuple(ranked))
 
@@ -78,7 +81,8 @@ async def choose_addresses(
 ) -> AddressMap:
     """Probe from all hosts and from the harness, and choose addresses that all of them can reach.
 
-    If `ip` is 4, IPv6 is the fallback. Raises NodeError if a host is unreachable or two hosts share an address.
+    If `ip` is 4, try IPv4 and then IPv6; otherwise try only IPv6. Raises NodeError if a host is unreachable or two
+    hosts share an address.
     """
     names = list(hosts)
     few = len(names) <= _ALL_PAIRS_UP_TO
@@ -94,7 +98,7 @@ async def choose_addresses(
         if without := [name for name in names if not candidates[name]]:
             lacking.append(f"{without[0]} has no IPv{version} address of its own: set its `address`")
             continue
-        # Probe only the first candidates at first. They usually work, and an unreachable address costs a timeout.
+        # Start with each host's best candidate. It usually works, and probing unreachable addresses is slow.
         first = {name: each[:1] for name, each in candidates.items()}
         for tried in (first, candidates) if first != candidates else (first,):
             found = await together(
@@ -110,7 +114,7 @@ async def choose_addresses(
 
 
 def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
-    """Build an `AddressMap`. Raises NodeError if two hosts share an address, as no partition could split them."""
+    """Build an `AddressMap`. Raises NodeError if two hosts share an address, since partitions work by address."""
     seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
     clients = {name: seen[CLIENTS, name] for name in hosts}
     machines = {}
@@ -160,7 +164,7 @@ class HostNetwork(KeyedSwitch):
         self._earlier_counts = defaultdict[Link, Counter[str]](Counter)
 
     async def host_down(self, name: str) -> None:
-        """Record that a host has lost power, and with it its firewall rules. Its last packet counts are kept."""
+        """Record that a host has lost power, which erases its firewall rules. Its last packet counts are kept."""
         async with self._changing, self._shaping:
             self._online.discard(name)
             self._dropped_before_outage |= {link: self._dropped.get(link, 0) for link in self._cut_at[name]}
@@ -244,7 +248,7 @@ class HostNetwork(KeyedSwitch):
         ]
 
     def _peers(self, link: Link) -> list[str]:
-        """Return the addresses of a link's other end, as seen by the machine that filters the link."""
+        """Return the addresses that `_owner(link)` sees for the other end of the link."""
         if CLIENTS in link:
             return [self.addresses.clients[_owner(link)]]
         return sorted(self.addresses.machines[link[0]])

@@ -42,7 +42,7 @@ _EMULATED_FAULT_SCENARIOS = (
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
-"""A long timeout avoids reconnects, which are costly: an emulated server needs seconds to log in all clients."""
+"""The server-side timeout. It is long to avoid reconnects: logging in all clients takes seconds when emulated."""
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
 """Operations per second. At a higher rate, an emulated CPU would have no time left for Acked's own commands."""
@@ -59,7 +59,7 @@ class VagrantBackend(Backend):
     def default_matrix(self) -> DefaultMatrix:
         vms = lifecycle.existing()
         if vms.settings.emulate if vms else not probe().usable:
-            why = "Without KVM, only these run by default. Use --mode and --scenario to choose others."
+            why = "Without KVM, only these test cases run by default. Use --mode and --scenario to choose others."
             return DefaultMatrix(
                 fault_scenarios=_EMULATED_FAULT_SCENARIOS,
                 time_limit_s=_TIME_LIMIT_S,
@@ -98,7 +98,7 @@ def _require(nodes: int) -> VirtualMachines:
     vms = lifecycle.require()
     if vms.settings.nodes < nodes:
         raise UsageError(
-            f"{nodes} nodes need as many machines, and {vms.settings.nodes} are up: "
+            f"{nodes} nodes need as many machines, but only {vms.settings.nodes} are up: "
             "run `acked cluster down --vagrant` first"
         )
     if not vms.complete():
@@ -108,7 +108,7 @@ def _require(nodes: int) -> VirtualMachines:
 
 @contextmanager
 def _temporary(nodes: int, say: OnProgress) -> Iterator[None]:
-    """Start temporary machines and remove them at the end. A failed removal is printed, not raised."""
+    """Start temporary machines and remove them at the end. If the removal fails, only print the error."""
     begun = time.monotonic()
     wanted = replace(prepare(nodes, say), temporary=True)
     lifecycle.remove(say)  # a killed command may have left machines behind
@@ -128,7 +128,7 @@ QEMU = "qemu-system-x86_64"
 DEVICE = Path("/dev/kvm")
 
 _ROUNDS = 1 << 28
-"""This many iterations take about 1 s when emulated, and about 0.1 s on a real processor."""
+"""The test guest's loop count. The loop takes about 1 s when emulated, and about 0.1 s on a real processor."""
 _EXITS = 4096
 """How many VM exits the test guest causes. They take about 0.2 s in total, even with nested virtualization."""
 _DONE = 0x10
@@ -138,7 +138,7 @@ _LEAST_LIMIT_S = 2.0
 
 
 class GuestRun(NamedTuple):
-    """How long the guest ran, and why it failed, if it did."""
+    """How long the test guest ran, and an error message if it failed."""
 
     seconds: float
     error: str = ""
@@ -153,7 +153,7 @@ class Kvm(NamedTuple):
 
 @functools.cache
 def probe() -> Kvm:
-    """Test whether KVM is usable. This takes 1 to 3 s, and is cached. Raises MissingError without QEMU."""
+    """Test whether KVM is usable, which takes 1 to 3 s. Raises MissingError if QEMU is not installed."""
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         return verdict(accessible=False)
     qemu = find(QEMU)
@@ -182,7 +182,7 @@ def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: Guest
 
 
 def boot_sector(*, rounds: int, exits: int) -> bytes:
-    """Return a real-mode boot sector that loops `rounds` times, exits to the host `exits` times, and ends QEMU."""
+    """Return a real-mode boot sector that loops `rounds` times, causes `exits` VM exits, and then ends QEMU."""
     assert 0 < rounds < 1 << 32 and 0 < exits < 1 << 32, "both are counted in a register, down to zero"
     load_ecx, count_down = b"\x66\xb9", b"\x66\x49"  # mov ecx, …; dec ecx
     code = b"".join(
@@ -218,7 +218,7 @@ def _run(qemu: str, image: Path, accelerator: str, *, limit_s: float) -> GuestRu
 
 _FOR_LIBVIRT = {"virsh": "libvirt-clients", "qemu-img": "qemu-utils", QEMU: "qemu-system-x86"}
 _FOR_PRIVATE = {"libvirtd": "libvirt-daemon-system", "dnsmasq": "dnsmasq-base", "iptables": "iptables"}
-"""Programs, with their Debian packages."""
+"""Maps each required program to its Debian package."""
 
 _NO_VAGRANT = (
     "Vagrant is not installed. On Debian: apt-get install vagrant vagrant-libvirt. Elsewhere, Ubuntu 24.04 "
@@ -244,17 +244,17 @@ def prepare(
 ) -> VagrantSettings:
     """Check the host and return the settings for a cluster.
 
-    Without `box`, this builds a box that includes `packages`, which takes minutes the first time. When run as root
-    with a box that Acked built, the cluster gets its own libvirt daemon in an isolated network. Other boxes use
-    the host's daemon, because they need to download software. Raises UsageError or MissingError.
+    If `box` is empty, build a box that includes `packages`, which takes minutes the first time. If the user is
+    root and Acked built the box, the cluster gets its own libvirt daemon in an isolated network. Other boxes need
+    to download software, so they use the host's daemon and network. Raises UsageError or MissingError.
     """
     libvirt = provider is Provider.LIBVIRT
     if not box and not libvirt:
         raise UsageError(
-            f"--provider {provider} needs --box: a file, a URL or a name. Acked's box is for libvirt"
+            f"--provider {provider} needs --box: a file, a URL or a name. Acked's own box needs libvirt"
         )
     if box and packages:
-        raise UsageError("--package adds to the box that Acked builds: leave out --box")
+        raise UsageError("--package adds to the box that Acked builds, so it cannot be combined with --box")
     box = _resolve_box(box)
     private = libvirt and os.geteuid() == 0 and (not box or bool(_host_key(box)))
     _require_programs(

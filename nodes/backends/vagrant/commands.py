@@ -22,7 +22,7 @@ _VAGRANT = click.option(
 
 @click.command()
 @_VAGRANT
-@click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True, help="How many machines.")
+@click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True, help="Number of machines.")
 @click.option(
     "--provider",
     type=click.Choice([each.value for each in Provider]),
@@ -30,7 +30,12 @@ _VAGRANT = click.option(
     show_default=True,
     help="The hypervisor.",
 )
-@click.option("--box", default="", metavar="BOX", help="A file, a URL or a name. [default: Acked builds one]")
+@click.option(
+    "--box",
+    default="",
+    metavar="BOX",
+    help="The Vagrant box, as a file, a URL or a name. [default: Acked builds one]",
+)
 @click.option(
     "--package",
     "packages",
@@ -47,10 +52,12 @@ _VAGRANT = click.option(
     help="Memory per machine.",
 )
 @click.option(
-    "--data-disk/--no-data-disk", default=True, help="Keep the data on a second disk, or on a loop device."
+    "--data-disk/--no-data-disk",
+    default=True,
+    help="Store the data on a second disk instead of a loop device.",
 )
 def up(*, nodes: int, provider: str, **choices: Any) -> int:
-    """Create and start the machines, and keep them until `down`. Existing machines are kept."""
+    """Create and start the machines, or reuse existing ones. They run until `acked cluster down`."""
     begun = time.monotonic()
     with lifecycle.lock_cluster():
         wanted = backend.prepare(nodes, click.echo, provider=Provider(provider), **choices)

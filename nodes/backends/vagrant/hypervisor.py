@@ -46,7 +46,7 @@ _POLL_S = 0.1
 
 
 class PrivateHypervisor:
-    """The daemon that keeps its disks and logs in `directory`. Only root can use it."""
+    """A private libvirt daemon that stores its disks and logs in `directory`. Only root can use it."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -56,7 +56,7 @@ class PrivateHypervisor:
     def start(self, *, outlive: bool) -> None:
         """Start the daemon, and wait until it answers. Raises NodeError.
 
-        Unless `outlive` is set, the kernel kills the daemon when this process exits, even after SIGKILL.
+        Unless `outlive` is set, the kernel kills the daemon when this process exits or is killed.
         """
         self._directory.mkdir()
         log = self._directory / "libvirtd.log"
@@ -85,7 +85,7 @@ class PrivateHypervisor:
         return False
 
     def stop(self) -> None:
-        """End the daemon with all its machines, if it runs. Raises NodeError."""
+        """Kill the daemon and all its virtual machines, if it is running. Raises NodeError."""
         deadline = time.monotonic() + _WAIT_S
         while self.running():
             if time.monotonic() > deadline:
@@ -101,7 +101,7 @@ class PrivateHypervisor:
         return ["nsenter", f"--net={own}/net", f"--mount={own}/mnt", f"--pid={own}/pid_for_children", "--"]
 
     def enter_network(self) -> None:
-        """Move this thread, and those that it starts, into the network of the machines."""
+        """Move this thread, and any threads that it starts later, into the daemon's network namespace."""
         with kernel.opened(Path(f"/proc/{self._pid()}/ns/net")) as fd:
             kernel.setns(fd, kernel.CLONE_NEWNET)
 
@@ -110,7 +110,7 @@ class PrivateHypervisor:
         return int(self._lock.read_text() or 0)
 
     def _answers(self) -> bool:
-        # `_serve` creates `log` inside the new namespaces. Until then, virsh might reach the host's own libvirtd.
+        # `_serve` creates `log` once the namespaces exist. Before that, virsh might reach the host's own libvirtd.
         if not (self._directory / "log").exists():
             return False
         argv = [*self.inside(), find("virsh"), "--connect", URI, "version"]

@@ -23,17 +23,17 @@ from nodes.backends.vagrant.settings import Provider, VagrantSettings
 from nodes.backends.vagrant.vagrant_cli import OnProgress, Vagrant, VagrantHost
 
 _RESERVED = "ACKED_VAGRANT_RESERVED"
-"""A command that holds the cluster's lock sets this environment variable for its child processes."""
+"""This environment variable tells child processes that their parent already holds the cluster's lock."""
 _BOOT_S = 600.0
 """An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
-"""How long Acked's agent on a machine waits without contact before it heals all faults and exits."""
+"""If Acked's helper process on a machine cannot reach the harness for this long, it heals all faults and exits."""
 _TRY_S = 60.0
 _BETWEEN_TRIES_S = 0.5
 _TAIL_LINES = 15
 _NODES_FILE = "nodes.yaml"
 _NODES_FILE_HEAD = """\
-# Virtual machines of `acked cluster up --vagrant` as plain hosts over SSH:
+# Lists the virtual machines of `acked cluster up --vagrant`, so that they can be used as SSH hosts:
 # acked run SCENARIO --nodes-file THIS
 """
 
@@ -79,7 +79,7 @@ class VirtualMachines:
         return _NODES_FILE_HEAD + yaml.safe_dump(content, sort_keys=False)
 
     def console(self, name: str) -> list[str]:
-        """Return the last few non-blank lines of a machine's console, or none if the provider keeps no log."""
+        """Return the last few non-blank lines of a machine's console log, or [] if there is no such log."""
         try:
             text = (self.directory / settings.CONSOLES / f"{name}.log").read_bytes().decode(errors="replace")
         except FileNotFoundError:
@@ -118,7 +118,7 @@ class VirtualMachines:
         self.dirty_marker(name).unlink(missing_ok=True)
 
     def dirty_marker(self, name: str) -> Path:
-        """Return the marker file that exists from the start of a run until the run has cleaned up the machine."""
+        """Return the path of the file that marks a machine as dirty until a run has cleaned the machine up."""
         return self.directory / f"{name}.spoilt"
 
     async def down(self, on_progress: OnProgress) -> None:
@@ -148,7 +148,7 @@ class VirtualMachines:
             await asyncio.sleep(_BETWEEN_TRIES_S)
 
     async def _host_keys(self, hosts: Sequence[VagrantHost]) -> Mapping[str, Sequence[str]]:
-        """Return the public host keys. If the box came without one, ask each machine and trust its answer."""
+        """Return the public SSH host keys. If they are not known in advance, read them from the machines."""
         if self.settings.host_key:
             key = await asyncio.to_thread(Path(self.settings.host_key).read_text)
             return {host.name: [key] for host in hosts}

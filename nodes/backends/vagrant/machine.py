@@ -133,7 +133,7 @@ class VagrantMachine(SshMachine):
             return DiskProbe(**await self._injectors.probe_disk())
 
     async def disk_needs_repair(self) -> bool:
-        """Return True if the disk fails, or if the server has exited, which damaged ext4 metadata can cause."""
+        """Return True if a disk probe fails or the server has exited. Damaged ext4 metadata can cause either."""
         return not await self.alive() or bool((await self.probe_disk()).error)
 
     async def repair_disk(self) -> str:
@@ -149,8 +149,11 @@ class VagrantMachine(SshMachine):
             raise NodeError(f"{self.name} has no power")
 
     async def _before_outage(self) -> None:
-        """Save the agent's fault counts. If a write cache is emulated, write its flushed data to the real disk."""
-        with suppress(NodeError):  # the disk is too broken to report its counts
+        """Save the agent's fault counts, and prepare it for the power cut.
+
+        If the agent emulates a volatile write cache, it first writes the flushed data to the underlying disk.
+        """
+        with suppress(NodeError):  # a badly broken disk cannot report its counts
             self._earlier_counts.update(await self._effect_counts())
         if self._caching:
             await super().cut_power()

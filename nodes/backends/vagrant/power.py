@@ -17,7 +17,7 @@ _CALL_S = 120.0
 
 
 class Power(Protocol):
-    """The controls of a hypervisor. All calls raise NodeError."""
+    """Power and snapshot operations on virtual machines. Every method raises NodeError if it fails."""
 
     async def cut(self, name: str) -> None:
         """Cut a machine's power, which may lose unflushed data. Idempotent."""

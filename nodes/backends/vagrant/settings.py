@@ -40,7 +40,7 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
     box: str
     """The Vagrant box, as an absolute path, a URL or a name."""
     host_key: str = ""
-    """The file with the machines' public host key, if the box came with one."""
+    """The path of the machines' public SSH host key, or "" if Acked did not build the box."""
     emulate: bool = False
     memory_mib: int = MEMORY_MIB
     data_disk: bool = False
@@ -51,7 +51,7 @@ class VagrantSettings(Struct, frozen=True, kw_only=True):
 
     @property
     def patience_s(self) -> float:
-        """The extra time that these machines get to boot and to start programs."""
+        """How much longer than usual Acked waits for these machines to boot and to start programs."""
         return EMULATED_PATIENCE_S if self.emulate else PATIENCE_S
 
     @property

@@ -24,7 +24,7 @@ _SHOWN = frozenset({"info", "output", "success", "warn", "error"})
 
 
 class Message(NamedTuple):
-    """A line of machine-readable output. `target` is a machine's name, or empty if it concerns all machines."""
+    """A line of machine-readable output. `target` is a machine's name, or "" for a message about all machines."""
 
     target: str
     kind: str
@@ -32,7 +32,7 @@ class Message(NamedTuple):
 
 
 def parse_message(line: str) -> Message | None:
-    """Parse a line. Return None if it is not a message, such as the output of a program that Vagrant started."""
+    """Parse a line, or return None if it is not a message. Programs that Vagrant starts can print such lines."""
     time, *rest = line.rstrip("\n").split(",")
     if not time.isdigit() or len(rest) < 2:
         return None
@@ -41,11 +41,11 @@ def parse_message(line: str) -> Message | None:
 
 
 def progress(message: Message) -> str | None:
-    """Return a line of progress, or None if the message has none."""
+    """Return the text to show the user as progress, or None if the message should not be shown."""
     if message.kind != "ui" or len(message.data) < 2 or message.data[0] not in _SHOWN:
         return None
     text = message.data[1].removeprefix("==>").strip().removeprefix(f"{message.target}:").strip()
-    # Lines that begin with dashes list a machine's dozens of settings.
+    # Skip Vagrant's long list of machine settings, whose lines begin with dashes.
     if not text or text.startswith("--"):
         return None
     first = text.splitlines()[0]
@@ -104,7 +104,7 @@ def parse_ssh_config(text: str) -> tuple[VagrantHost, ...]:
 
 
 def render(hosts: Iterable[VagrantHost], known_hosts: Path) -> str:
-    """Return an OpenSSH configuration for hosts whose keys must be those in `known_hosts`."""
+    """Return an OpenSSH configuration for `hosts` that accepts only the host keys in `known_hosts`."""
     lines = []
     for host in hosts:
         lines += [
@@ -143,7 +143,7 @@ def _host(name: str, options: Mapping[str, list[str]]) -> VagrantHost:
 
 
 SILENCE_S = 1000.0
-"""How long Vagrant may print nothing before it is stopped. It is silent for up to 900 s while a machine boots."""
+"""How long Vagrant may print nothing before Acked stops it. A normal boot can be silent for up to 900 s."""
 
 OnProgress = Callable[[str], None]
 """Receives progress messages for the user."""
@@ -206,7 +206,7 @@ class Vagrant:
             argv, silence_s=SILENCE_S, env=self._environment, on_line=read
         )
         if status != 0:
-            # A broken plugin ends with a Ruby backtrace, whose first line has the error.
+            # If a plugin is broken, Vagrant prints a Ruby backtrace, whose first line has the error.
             why = failure(messages) or (stderr.strip() or stdout.strip()).partition("\n")[0]
             raise NodeError(f"vagrant {' '.join(arguments)} failed: {why}")
         return messages

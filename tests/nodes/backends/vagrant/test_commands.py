@@ -64,7 +64,7 @@ def test_a_cluster_with_other_settings_is_not_touched(
     [
         (("--provider", "virtualbox"), "needs --box: a file, a URL or a name"),
         (("--box", "gone.box"), "there is no such file"),
-        (("--box", "a/box", "--package", "postgresql"), "leave out --box"),
+        (("--box", "a/box", "--package", "postgresql"), "cannot be combined with --box"),
     ],
 )
 def test_a_wrong_choice_of_a_box_is_refused(

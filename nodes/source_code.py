@@ -1,7 +1,7 @@
 """Loads modified copies of the reference store (Acked's own database), and packs source code for remote machines.
 
-Simulated nodes and all clients run in the harness's process. To run a modified store there, such as one with a
-deliberately planted bug, `load` imports the copy under a new package name.
+The harness's own process runs the store's clients, and also its nodes if they are simulated. To use a modified
+store in that process, such as one with a planted bug, `load` imports the modified copy under a new package name.
 
 `pack` builds a zip file for a machine that cannot read the harness's files. The file includes bytecode, because
 compiling takes most of a node's startup time on a slow machine. Other versions of Python ignore the bytecode.
@@ -38,7 +38,7 @@ class _RenamingLoader(SourceFileLoader):
 
 
 def load(code: str, module: str) -> ModuleType:
-    """Import a module of the copy of `nodes/reference` that is in the directory `code`.
+    """Import `module` from the copy of `nodes/reference` that is under the directory `code`.
 
     The module is cached for the life of the process, even if the directory changes.
     """
@@ -66,7 +66,10 @@ class Package(NamedTuple):
 
 
 def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = None) -> Package:
-    """Pack the Python files and directories in `wanted`, which are relative to `root`, and the files in `more`."""
+    """Build a zip file of Python sources.
+
+    `wanted` lists files and directories relative to `root`. `more` maps additional file names to their content.
+    """
     sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(_files(root, wanted))}
     sources.update(more or {})
     digest = hashlib.sha256(importlib.util.MAGIC_NUMBER)

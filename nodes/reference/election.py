@@ -1,7 +1,7 @@
 """Primary elections: when a node may become a candidate, how it collects votes, and when it grants its own vote.
 
 A candidate first runs a trial round (Raft's pre-vote), which changes nothing on the voters. A node that cannot win
-therefore never deposes a working primary.
+therefore never deposes a working primary. An *epoch* is Raft's term.
 """
 
 from dataclasses import replace
@@ -52,7 +52,7 @@ class Candidate(NodeRole):
         return self._deadline_ns
 
     def tick(self, now: int) -> RoleChange | None:
-        """Abandon the election at the deadline, with a reason that explains why it was not won."""
+        """Abandon the election if its deadline has passed."""
         if now < self._deadline_ns:
             return None
         refusals = "; ".join(f"{name} {why}" for name, why in sorted(self._refused.items()))
@@ -76,7 +76,7 @@ class Candidate(NodeRole):
         if self._obstacle(now) is not None:
             return None
         if core.settings.leased and _grants_lease(core, now) and core.heard_of not in self._granted:
-            return None  # this node has granted a lease to a primary that has not stepped down
+            return None  # this node granted a lease to a primary, and that primary may still be using it
         if self._trial:
             self._trial = False
             core.save(current_epoch=self.epoch)
@@ -109,7 +109,7 @@ def ineligibility(core: NodeCore) -> str | None:
 
 
 def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, leading: bool) -> str | None:
-    """Return why this node refuses to vote for `peer`, or None. `leading` means that it holds a lease."""
+    """Return why this node refuses to vote for `peer`, or None. A primary with a lease passes `leading=True`."""
     if not core.may_vote:
         return "has no vote: its disk is new"
     if request.epoch <= core.meta.current_epoch:
@@ -148,5 +148,5 @@ def vote_reply(core: NodeCore, request: ms.AskVote, refusal: str | None) -> ms.V
 
 
 def _grants_lease(core: NodeCore, now: int) -> bool:
-    """Return whether the last lease that this node granted may still be valid, allowing for clock drift."""
+    """Return whether a lease granted by this node may still be valid, allowing for clock drift."""
     return now < core.heard_ns + core.settings.lease_ns * 11 // 10

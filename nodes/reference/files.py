@@ -1,7 +1,7 @@
 """The file system interface of the reference store, which both real and simulated disks implement.
 
-Descriptors are integers, as in POSIX. A file's content is durable only after `sync` or `sync_data`. A new or
-changed name is durable only after `sync_directory`. Every method raises OSError as the system call would.
+Descriptors are integers, as in POSIX. A file's content is durable only after `sync` or `sync_data`. Creating or
+renaming a file is durable only after `sync_directory`. Every method raises OSError as the system call would.
 """
 
 import fcntl
@@ -38,7 +38,7 @@ class Files(Protocol):
         """Extend the file with zeros to `size` bytes, and reserve its space on disk."""
 
     def sync(self, descriptor: int) -> None:
-        """Make content and length durable."""
+        """Make the file's content and length durable, as fsync does."""
 
     def sync_data(self, descriptor: int) -> None:
         """Make the content durable, as fdatasync does."""
@@ -47,7 +47,7 @@ class Files(Protocol):
         """Rename a file atomically, replacing any file at `new`."""
 
     def unlink(self, path: Path) -> None:
-        """Remove a file's name."""
+        """Remove a file."""
 
     def exists(self, path: Path) -> bool:
         """Return whether the file or directory exists."""
@@ -59,7 +59,7 @@ class Files(Protocol):
         """Create a directory and its parents, unless they exist."""
 
     def sync_directory(self, directory: Path) -> None:
-        """Make the names in a directory durable."""
+        """Make a directory's entries durable."""
 
     def lock(self, path: Path) -> int:
         """Open a file and lock it until it is closed. Raises BlockingIOError if it is already locked."""

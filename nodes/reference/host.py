@@ -1,7 +1,7 @@
 """The operating system services that a node uses: files, clocks, randomness and background threads.
 
 `ThreadedHost` is the real implementation of `StoreHost`, and the simulator supplies its own. A host also provides
-markers, which survive a process crash but not a power cut. A restarted node uses them to tell which one happened.
+*markers*: flags that survive a process crash but not a power cut, so that a restarted node can tell the two apart.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from typing import Protocol, TypeVar
 
 from nodes.reference.files import Files, HostFiles
 
-_DIRECTORY = Path("/dev/shm")  # noqa: S108 - safe, because symbolic links and other users' files are ignored
+_DIRECTORY = Path("/dev/shm")  # noqa: S108 - symbolic links and other users' files in it are ignored
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -93,10 +93,10 @@ class StoreHost(Protocol):
         """Return a unique identifier for a blank disk."""
 
     def flush(self, descriptor: int, then: Callable[[BaseException | None], None]) -> None:
-        """Flush a file in the background. Then call `then` with the OSError, or with None."""
+        """Flush a file in the background. Afterward, call `then(error)`, where `error` is None on success."""
 
     def work(self, job: Callable[[], T], then: Callable[[T | None, BaseException | None], None]) -> None:
-        """Run a blocking job in the background, after all earlier jobs. Then call `then(result, error)`."""
+        """Run a blocking job in the background, after all earlier jobs. Afterward, call `then(result, error)`."""
 
     def report(self, lines: bytes) -> None:
         """Emit JSON lines that describe the node's state changes. They are written before this method returns."""
@@ -108,11 +108,11 @@ class StoreHost(Protocol):
         """Call `then` whenever the process is asked to terminate."""
 
     def close(self) -> None:
-        """Wait for the background work."""
+        """Wait for all background work to finish."""
 
 
 class ThreadedHost:
-    """The real `StoreHost`. One thread flushes, and another runs all other blocking work."""
+    """The real `StoreHost`. It uses one thread for flushes and another for all other blocking work."""
 
     def __init__(self, report: Callable[[bytes], None]) -> None:
         self.files: Files = HostFiles()

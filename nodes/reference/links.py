@@ -24,7 +24,7 @@ _KEEPALIVE = pack(b"{}")
 
 
 class PeerListener(Protocol):
-    """Receives the events of a node's connections."""
+    """Receives the messages from other nodes, and is notified when connections open and close."""
 
     def peer_connected(self, peer: str, hello: ms.Hello) -> None:
         """Handle a new connection."""
@@ -52,7 +52,7 @@ class PeerLinks:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Start to connect, and to watch for silent connections."""
+        """Start the background tasks that connect to other nodes and drop silent connections."""
         mine = self._settings.names.index(self._settings.name)
         for member in self._settings.members[mine + 1 :]:
             self._tasks.append(asyncio.create_task(self._keep_connected(member)))
@@ -67,7 +67,7 @@ class PeerLinks:
             link.close()
 
     def send(self, peer: str, message: ms.Message, blob: bytes) -> None:
-        """Queue a message for the next `flush`, if there is a connection."""
+        """Queue a message until the next `flush`. Discard it if `peer` is not connected."""
         if link := self._links.get(peer):
             if not link.queue:
                 self._queued.append(link)
@@ -133,11 +133,11 @@ class PeerLinks:
             self._listener.peer_message(link.peer, message, blob, link.heard_ns)
 
     def opened(self, link: "PeerLink") -> None:
-        """Note that a link is open."""
+        """Register a newly opened connection."""
         self._open[link] = None
 
     def lost(self, link: "PeerLink") -> None:
-        """Note that a link has closed."""
+        """Forget a closed connection, and notify the listener."""
         self._open.pop(link, None)
         if link.peer is not None and self._links.get(link.peer) is link:
             del self._links[link.peer]

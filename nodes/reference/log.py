@@ -1,7 +1,7 @@
 """The in-memory copy of a node's replicated log, and the binary format of log entries.
 
-`Log` contains the entries since the last compaction, and the index range of every epoch since the cluster was
-created. The copy on disk is in `wal`. Snapshots limit the size of both copies (see `core.Snapshots`).
+`Log` contains the entries since the last compaction. It also knows which entries belong to each epoch (Raft's
+term), even after they have been compacted. The module `wal` maintains the copy of the log on disk.
 
 An entry is encoded as a *frame*, which is the same on disk and on the network: `length u32 | crc32 u32 | body`.
 The body is `index u64 | epoch u64 | payload`. The payload is a JSON command, or empty in an epoch's first entry.
@@ -22,14 +22,14 @@ Range = tuple[int, int, int]
 
 @dataclass(frozen=True, slots=True, order=True)
 class LogEnd:
-    """The end of a log, ordered by how recent it is: the last entry's epoch first, then its index."""
+    """The epoch and index of a log's last entry. A greater value means a more up-to-date log."""
 
     epoch: int
     index: int
 
 
 class Log:
-    """The entries from `base + 1` to `last`. `history` gives the epoch ranges of the earlier, compacted ones."""
+    """The entries from `base + 1` to `last`. `history` gives the epoch ranges of the compacted entries."""
 
     def __init__(self, *, base: int = 0, history: Sequence[Range] = (), frames: Iterable[bytes] = ()) -> None:
         assert (history[-1][2] if history else 0) == base, "the history must end where the entries begin"
@@ -90,7 +90,7 @@ class Log:
         ]
 
     def common(self, ranges: Sequence[Range]) -> int:
-        """Return the last index up to which a log with these `ranges` equals this log.
+        """Return the last index at which this log agrees with another log, given that log's epoch `ranges`.
 
         Two entries with the same index and epoch are preceded by the same entries (Raft's log matching property).
         """
@@ -153,7 +153,7 @@ def encode(index: int, epoch: int, payload: bytes) -> bytes:
 
 
 def command_in(frame: bytes) -> dict[str, Any] | None:
-    """Return the command in a frame whose CRC was checked, or None if the entry only opens an epoch."""
+    """Return the command in a frame, or None for an epoch's first entry. The checksum is not verified."""
     payload = frame[_PAYLOAD_OFFSET:]
     return from_json(payload) if payload else None
 
@@ -165,7 +165,7 @@ def position(frame: bytes) -> tuple[int, int]:
 
 
 def frame_at(data: bytes | memoryview, offset: int) -> bytes | None:
-    """Return the frame at `offset`, or None if only zeros or no bytes are there. Raises DamageError."""
+    """Return the frame at `offset`, or None if the data ends there or continues with zeros. Raises DamageError."""
     start = offset + _BODY_OFFSET
     if start > len(data):
         if any(data[offset:]):

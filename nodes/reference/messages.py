@@ -1,9 +1,9 @@
 """The messages that the nodes of the reference store exchange, and their encoding.
 
 A message is a JSON header and an optional blob, which contains log entries or a part of a snapshot. The header
-names the message's class. A *stream* is one replication session between the primary and a replica. Messages may be
-lost, duplicated or delayed, so they carry their epoch and their stream's number. A *record* is the replicated
-metadata that lists the cluster's members and the nodes that are in sync (`rules.Record`).
+names the message's class. A *stream* is one replication session between the primary and a replica. To let the
+receiver discard stale messages, they carry an epoch (Raft's term) and a stream number. The *record* is the
+replicated metadata that lists the cluster's members and the nodes that are in sync (`rules.Record`).
 """
 
 import types
@@ -42,7 +42,7 @@ class Hello:
 
 @readonly_keywords
 class AskVote:
-    """Asks for a vote in `epoch`. A `trial` only asks whether the voter would grant the vote.
+    """Asks for a vote in `epoch`. With `trial` (Raft's pre-vote), it only asks whether the vote would be granted.
 
     `succeeds` is the epoch of a primary that has handed over to this candidate in a switchover, or 0.
     """
@@ -80,7 +80,10 @@ class Heartbeat(FromPrimary):
     stream: int
     """The number of the receiver's stream, or 0."""
     echo: int
-    """The latest `clock` value from the replica, or 0 if `commit` may be stale. Replicas use it to measure lag."""
+    """The last `clock` value that the replica sent, returned so that the replica can measure its lag.
+
+    It is 0 if the primary is not certain that `commit` is up to date.
+    """
     record_epoch: int
     record_seq: int
 
@@ -120,10 +123,11 @@ class Accept(FromPrimary):
 
 @readonly_keywords
 class Install(FromPrimary):
-    """Offers the snapshot at `index`, because one of the two logs is compacted past the point where they diverge.
+    """Offers the primary's snapshot, which ends at `index`, to a replica that cannot catch up from the log alone.
 
-    The logs agree up to `common`. Any entries between `index` and `common` follow in `Rest` messages. The replica
-    installs them together with the snapshot, so that it never drops an acknowledged entry, even temporarily.
+    The primary's log and the replica's log agree up to `common`. Any entries between `index` and `common` follow
+    in `Rest` messages. The replica installs them together with the snapshot, so that it never drops an
+    acknowledged entry, even temporarily.
     """
 
     stream: int
@@ -152,7 +156,7 @@ class Part(FromPrimary):
 
 @readonly_keywords
 class Rest(FromPrimary):
-    """Carries entries that both logs share after the snapshot at `index`. More such messages may follow."""
+    """Carries some or all of the entries between `Install.index` and `Install.common`."""
 
     stream: int
     index: int
@@ -236,9 +240,8 @@ class _Layout:
         self.cls = cls
         self.shape = {field.name: _allowed(hints[field.name]) for field in fields(cls)}
         self.usual = [kinds[0] for kinds in self.shape.values()]
-        """The most common type of each field, in order."""
         self.template: str | None = None
-        """A format string for a message that has only numbers. Formatting is faster than a JSON encoder."""
+        """A format string that encodes the message faster than a JSON encoder, if all fields are integers."""
         if set(self.usual) == {int} and len(self.shape) > 1:
             numbers = ",".join(f'"{name}":%d' for name in self.shape)
             self.template = f'{{"is":"{cls.__name__}",{numbers}}}'
@@ -284,7 +287,7 @@ def decode(header: dict[str, Any]) -> Message:
 
 
 def ranges_of(rows: list[list[int]]) -> list[tuple[int, int, int]]:
-    """Validate and return the ranges of a Follow."""
+    """Validate `Follow.ranges`, and return its rows as tuples."""
     if not all(isinstance(row, list) and len(row) == 3 and all(type(n) is int for n in row) for row in rows):
         raise ProtocolError("Follow.ranges must be triples of numbers")
     return [(row[0], row[1], row[2]) for row in rows]

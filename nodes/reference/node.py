@@ -3,8 +3,6 @@
 The node does no I/O itself. Instead it returns *effects*, which are requests for I/O. The caller passes each event
 with the monotonic time in nanoseconds. After a batch of events, the caller calls `drain` once and carries out the
 effects in order. Concurrent requests thus share one write, one flush and one message.
-
-The node routes each event to its current role: `Primary`, `Replica`, `Candidate` or `Stopping`.
 """
 
 import random
@@ -34,7 +32,7 @@ from nodes.reference.wire import ProtocolError
 
 
 class Node:
-    """A member of the cluster. The module's docstring explains how to drive it."""
+    """A member of the cluster."""
 
     def __init__(
         self,
@@ -142,8 +140,8 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
-                    # With manual failover, voters re-elect the last epoch's owner without comparing logs. This
-                    # node is about to become that owner, so its log must survive a restart.
+                    # With manual failover, a primary that restarts is re-elected without a comparison of logs.
+                    # This node is about to become primary, so it must not lose any entries in a restart.
                     if not self.core.settings.leased:
                         self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)
@@ -178,7 +176,6 @@ class Node:
         core.send(peer, vote_reply(core, message, refusal))
 
     def _advance_epoch(self, epoch: int, reason: str, now: int) -> None:
-        """Durably reject all epochs below `epoch` from now on. A primary first steps down with `reason`."""
         if isinstance(self.role, Primary):
             self.change_role(BecomeReplica(reason=reason), now)
         self.core.save(current_epoch=epoch)
@@ -207,14 +204,14 @@ class Node:
         self.core.snapshots.failed(now)
 
     def part_read(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
-        """Handle the completion of a `ReadPart`. `data` is empty if the snapshot is no longer current."""
+        """Handle the completion of a `ReadPart`. `data` is empty if the requested snapshot has been replaced."""
         if isinstance(self.role, Primary) and data:
             self.role.sender.send_part(asked, data, end)
 
     def installed(
         self, state: KeyValueState, index: int, history: Sequence[Range], frames: Sequence[bytes], now: int
     ) -> None:
-        """Handle a successful `InstallSnapshot`: the log restarts after `index`, with `frames`."""
+        """Handle a successful `InstallSnapshot`. The snapshot ends at `index`, and `frames` are the new log."""
         core = self.core
         core.log = Log(base=index, history=history, frames=frames)
         core.generation += 1
@@ -228,5 +225,5 @@ class Node:
             self.role.installed(now)
 
     def install_failed(self) -> None:
-        """Handle a failed `InstallSnapshot`. The log and the state are unchanged."""
+        """Handle a failed `InstallSnapshot`. The log and the key-value state are unchanged."""
         self.core.reloading = False

@@ -1,7 +1,7 @@
 """The primary role: logs and replicates writes, and acknowledges them once they have enough copies.
 
-With automatic failover, a primary acknowledges only while it holds a lease. A primary commits entries of
-earlier epochs only by committing an entry of its own epoch after them, as in Raft.
+With automatic failover, a primary acknowledges writes only while it holds a lease. As in Raft, it commits entries
+from earlier epochs (terms) only indirectly, by committing a later entry from its own epoch.
 """
 
 from collections import deque
@@ -57,7 +57,7 @@ class Primary(NodeRole):
         self.protection = Protection(core, self.feeds, term, self.start, now)
 
     def write(self, request: int, command: Command, now: int) -> None:
-        """Append a validated command to the log, or refuse it if it is too large. The reply follows the commit."""
+        """Append a validated command to the log, unless it is too large. The reply is sent once it commits."""
         core, payload = self._core, to_json_fast(command)
         if len(payload) > MAX_PAYLOAD:
             error = f"the operation has {len(payload)} bytes; at most {MAX_PAYLOAD} are allowed"
@@ -77,7 +77,7 @@ class Primary(NodeRole):
         core.led_ns = now
 
     def end_handover(self, now: int) -> RoleChange | None:
-        """Step down if a switchover or shutdown is ready. Stop waiting for the replicas if it has timed out."""
+        """Complete a pending switchover or shutdown once the replicas are ready. Stop waiting after a timeout."""
         if (handover := self.handover) is None:
             return None
         why_not = handover.obstacle(self.protection.confirmed())
@@ -87,7 +87,7 @@ class Primary(NodeRole):
         return handover.give_up(why_not) if why_not else handover.finish(self.epoch)
 
     def lease_until(self, now: int) -> int:
-        """Return the time before which no other node can be elected, or 0 if failover is manual."""
+        """Return when the lease expires. Return 0 if failover is manual, because no lease is needed then."""
         core, electorate = self._core, self.protection.electorate
         if not core.settings.leased:
             return 0
@@ -99,7 +99,7 @@ class Primary(NodeRole):
         return heard[needed - 1] + core.settings.lease_ns if len(heard) >= needed else -1
 
     def holds_lease(self, now: int) -> bool:
-        """Return whether this primary may acknowledge now."""
+        """Return whether this primary has a valid lease or does not need one."""
         return not self._core.settings.leased or now < self.lease_until(now)
 
     def is_current(self, now: int) -> bool:
@@ -163,7 +163,7 @@ class Primary(NodeRole):
         return None
 
     def _overdue(self, now: int) -> int | None:
-        """Return the index of the first entry that has waited longer than `degrade_after_ns`, or None."""
+        """Return the first uncommitted index if that entry has waited for at least `degrade_after_ns`, or None."""
         first, since_ns = self.start, self._since_ns
         if self._core.commit >= self.start and self._pending:
             first, since_ns = self._pending[0].index, self._pending[0].since_ns
@@ -206,7 +206,8 @@ class Primary(NodeRole):
     def _shippable(self, peer: str) -> int:
         """Return the index of the last entry that may be sent to `peer` now.
 
-        Asynchronous replicas may get entries only at intervals, unless they have a new disk and must catch up.
+        If `ship_every_ns` is set, asynchronous replicas get entries only at that interval. A replica that is
+        catching up on a new disk gets them immediately.
         """
         settings = self._core.settings
         if (
@@ -219,7 +220,7 @@ class Primary(NodeRole):
         return self._core.log.last
 
     def _commit(self, now: int, until: int) -> None:
-        """Commit, apply and acknowledge the entries that have enough copies. The replies expire at `until`."""
+        """Commit, apply and acknowledge the entries that have enough copies. `until` is when the lease expires."""
         core = self._core
         confirmed = self.protection.confirmed()
         full = self.protection.fully_copied(confirmed)

@@ -1,6 +1,7 @@
 """The replica role: follows a primary, or waits for one and starts an election after a timeout.
 
 A replica requests the entries after the end of its log, and then appends, flushes, acknowledges and applies them.
+A *stream* is one such replication session with the primary.
 """
 
 from collections import deque
@@ -20,7 +21,7 @@ RETRY_NS = 300 * MS
 class Replica(NodeRole):
     """The role of a node that follows `primary` during one epoch. `primary` is None if no primary is known.
 
-    The readable state holds every write that was acknowledged before `fresh_ns`.
+    A read on this replica sees every write that the primary acknowledged before the time `fresh_ns`.
     """
 
     def __init__(self, core: NodeCore, primary: str | None, now: int, *, waits_for: str = "") -> None:
@@ -32,7 +33,7 @@ class Replica(NodeRole):
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
         self._stream: _Stream | None = None
         self._vouch_at: int | None = None
-        """The primary's first up-to-date commit index. A log flushed that far has every acknowledged entry."""
+        """Once flushed up to this index, the log is known to have every entry that this node has acknowledged."""
         self._lazy_flush = core.settings.mode is Mode.SEMI_SYNC_MEMORY
         self._flush_ns = now + core.settings.flush_every_ns
         self._election_ns = max(now, core.heard_ns) + self._random_timeout_ns()
@@ -46,7 +47,7 @@ class Replica(NodeRole):
         return min(due, core.delayed[0][0]) if core.delayed else due
 
     def tick(self, now: int) -> RoleChange | None:
-        """Flush periodically in `semi_sync_memory`, and start an election if the primary is silent."""
+        """Start an election if the primary is silent. In the mode `semi_sync_memory`, also flush periodically."""
         core = self._core
         if self._lazy_flush and now >= self._flush_ns:
             self._flush_ns = now + core.settings.flush_every_ns
@@ -90,7 +91,7 @@ class Replica(NodeRole):
             self._stream = None
 
     def installed(self, now: int) -> None:
-        """Request the entries after a newly installed snapshot immediately, before the primary compacts them."""
+        """After installing a snapshot, request the later entries at once, before the primary compacts them."""
         self._stream = None
         self._request_stream(now)
 
@@ -158,7 +159,7 @@ class Replica(NodeRole):
 
 
 class _Stream:
-    """One replication session. The primary either accepts the request for entries or sends a snapshot."""
+    """One replication session. The replica requests entries, and the primary sends either them or a snapshot."""
 
     def __init__(self, core: NodeCore, primary: str, now: int) -> None:
         self._core = core
@@ -192,7 +193,7 @@ class _Stream:
             self._core.send(self._primary, ack)
 
     def received(self, message: ms.FromPrimary, blob: bytes, now: int) -> None:
-        """Handle the primary's answer to the request, or a piece of the snapshot."""
+        """Handle the primary's answer to the request for entries, or a part of a snapshot."""
         core, offer = self._core, self._offer
         match message:
             case ms.Accept() if not self.accepted:

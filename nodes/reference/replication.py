@@ -5,8 +5,8 @@
 sync. It also decides when to *degrade*, that is, to acknowledge writes with fewer copies than the mode requires.
 
 The primary proposes each change of the record to all members, which store it durably. The record is *stable* once
-a quorum has it, because every election then includes a member that knows it. The primary does not acknowledge a
-write that relies on a change until the change is stable.
+a quorum has stored it, because every later election then includes a member that knows it. The primary waits for a
+change to become stable before it acknowledges any write that depends on the change.
 """
 
 from collections import deque
@@ -31,7 +31,7 @@ class Feed:
     stream: int = 0
     """The number of the member's stream. No entries are sent while it is 0."""
     common: int = 0
-    """The last index that both logs shared when the member last requested a stream."""
+    """The last index at which the member's log agreed with the primary's when the member requested its stream."""
     sent: int = 0
     flushed: int = 0
     written: int = 0
@@ -45,7 +45,7 @@ class Feed:
     in_flight_bytes: int = 0
 
     def start(self, stream: int, common: int, flushed: int) -> None:
-        """Start a stream after `common`. The replica has flushed its own log up to `flushed`."""
+        """Start a stream after index `common`. The replica has flushed its own log up to `flushed`."""
         self.stream = stream
         self.sent = self.written = common
         self.flushed = min(common, flushed)
@@ -53,7 +53,7 @@ class Feed:
         self.in_flight_bytes = 0
 
     def stop(self) -> None:
-        """End the stream. The replica's progress is unknown until the replica asks again."""
+        """End the stream. The replica's progress is unknown until it requests a new stream."""
         self.start(0, 0, 0)
 
     def identify(self, identity: str) -> None:
@@ -85,7 +85,7 @@ class LogSender:
     feeds: Mapping[str, Feed]
 
     def open_stream(self, peer: str, message: ms.Follow) -> None:
-        """Start a stream where the two logs diverge. If that point is compacted away, offer the snapshot."""
+        """Start a stream where the replica's log diverges. If that point has been compacted, offer a snapshot."""
         core, feed = self.core, self.feeds[peer]
         feed.identify(message.identity)
         feed.stop()
@@ -99,7 +99,10 @@ class LogSender:
             core.snapshots.wanted = True  # the replica asks again soon
 
     def send_entries(self, peer: str, upto: int, *, current: bool) -> None:
-        """Send the entries up to `upto`, subject to flow control. `current` means the commit index is current."""
+        """Send the entries up to `upto`, subject to flow control.
+
+        `current` is true if the primary is certain that its commit index is up to date.
+        """
         core, feed = self.core, self.feeds[peer]
         limit = min(upto, core.commit) if core.settings.third_site(peer) else upto
         if feed.sent < core.log.base:  # the next entry is compacted away, so the replica needs the snapshot
@@ -121,7 +124,7 @@ class LogSender:
             core.send(peer, append, blob)
 
     def send_part(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
-        """Send a part of the snapshot. After the last part, send the later entries that both logs share."""
+        """Send a part of the snapshot. After the last part, send the entries from there to `Feed.common`."""
         core, peer, index = self.core, asked.to, asked.index
         if core.log.base > index:
             return  # a newer snapshot has replaced this one, and the entries between them are gone
@@ -135,13 +138,13 @@ class LogSender:
 
 
 CATCH_UP_NS = 1_000_000_000
-"""How long a degraded primary lets writes wait for all their copies while it tries to leave degraded mode."""
+"""To leave degraded mode, a primary makes writes wait for all copies again. It gives up after this time."""
 
 
 class Protection:
     """Maintains the protection record during one epoch, and determines which entries may be acknowledged.
 
-    `start` is the index of the epoch's first entry. `electorate` maps the voting members to their identities.
+    `start` is the index of the epoch's first entry. `electorate` maps each voting member to the ID of its disk.
     """
 
     def __init__(
@@ -152,18 +155,18 @@ class Protection:
         self._start = start
         self._holders: set[str] = set()
         self._epoch_recorded = False
-        """Whether every election will see that this epoch has begun."""
+        """Whether a record from this epoch has become stable."""
         self._degraded: tuple[str, ...] | None = None
         self._catch_up_until = 0
         self._next_catch_up_ns = now
         self._seen_end = 0
-        # An inherited record may have reached only a minority, so the new primary proposes it again.
+        # The previous primary's record may have reached only a minority, so the new primary proposes it again.
         self.record = replace(term.record, epoch=term.epoch, seq=0)
         self.propose(now)
 
     @property
     def stable(self) -> bool:
-        """Whether every election will see the current record."""
+        """Whether a quorum has stored the current record. Always true with manual failover."""
         if not self._core.settings.leased:
             return True
         return len(self._holders - {self.record.joining}) >= self.record.need
@@ -203,11 +206,11 @@ class Protection:
         elif in_sync is None and self._degraded is not None:
             self._degraded, self._catch_up_until = None, 0
             core.report("restored", now, epoch=self.record.epoch)
-        if self.record.joining in self._holders:  # without the record, the new member could not vote
+        if self.record.joining in self._holders:  # a new member needs a copy of the record before it can vote
             self.propose(now, joining=None, need=majority(len(self.record.members)))
 
     def admit(self, now: int) -> None:
-        """Add one node to the members, if it has a new disk and has caught up."""
+        """Add a node with a new disk to the members once it has caught up. Nodes are added one at a time."""
         if not self.stable:
             return
         core, record = self._core, self.record
@@ -220,7 +223,7 @@ class Protection:
                 return
 
     def confirmed(self) -> dict[str, int]:
-        """Return the last index that each replica has confirmed. Only disks in the protection record count."""
+        """Return the last index that each replica has confirmed. Omit replicas that are not yet members."""
         record, memory = self.record, self._core.settings.mode is Mode.SEMI_SYNC_MEMORY
         return {
             peer: feed.written if memory else feed.flushed
@@ -231,7 +234,7 @@ class Protection:
         }
 
     def fully_copied(self, confirmed: Mapping[str, int]) -> int:
-        """Return the last index that has every copy that the mode requires."""
+        """Return the last log index that is stored on enough nodes for the replication mode."""
         core = self._core
         return protected_index(core.settings, core.name, core.flushed, confirmed)
 
@@ -245,7 +248,10 @@ class Protection:
         return max(full, degraded_index(in_sync, core.name, core.flushed, confirmed))
 
     def degrade_or_restore(self, overdue: int | None, now: int) -> None:
-        """Degrade if the entry at index `overdue` has waited too long. Stop once the replicas have caught up."""
+        """Enter degraded mode if an entry has timed out, or leave that mode once the replicas have caught up.
+
+        `overdue` is the index of the first entry that has waited too long for its copies, or None.
+        """
         core = self._core
         if not core.settings.degrade_after_ns:
             return

@@ -16,7 +16,7 @@ from nodes.reference.state import command_error
 from nodes.reference.switchover import Handover
 
 YEAR_2000_NS = 946_684_800 * 1_000_000_000
-"""Midnight of 1 January 2000, UTC. A manual promotion derives its epoch from the time since then."""
+"""Midnight of 1 January 2000, UTC. A manual promotion derives its epoch (Raft's term) from the time since then."""
 
 
 class _Refusal(Exception):
@@ -28,7 +28,7 @@ class _Refusal(Exception):
 
 
 def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now: int) -> RoleChange | None:
-    """Serve a request. If it requires a change of role, return the change; the caller must then reply."""
+    """Serve a request. If the request changes the node's role, return the change and let the caller reply."""
     try:
         match body.get("op"):
             case "get":
@@ -139,7 +139,6 @@ def _peek(core: NodeCore, keys: Any) -> dict[str, Any]:
 
 
 def _bootstrap(core: NodeCore) -> BecomePrimary:
-    """Create the cluster with this node as its first primary. Every member must be connected and blank."""
     peers = core.settings.peers
     if core.record is not None or core.settings.witness:
         raise _Refusal("this node already belongs to a cluster, or is a witness")

@@ -6,11 +6,11 @@ votes only for a log that is at least as recent as its own. The winner therefore
 unless the mode is `async` or the nodes with the write have lost their disks. This is Raft's leader completeness
 (Ongaro and Ousterhout 2014) with different quorums.
 
-In `semi_sync_memory`, a power cut can destroy entries that a replica acknowledged from its page cache. Each node
-therefore has a flag, `vouches`, which is true while its log is known to contain every entry that the node has
-acknowledged. The flag survives a kill, but a power cut clears it. It is set again once the node has flushed up to
-a commit index received from a current primary. An election trusts only the logs with this flag. It also trusts the
-last primary's log, because a primary flushes every entry before acknowledging it.
+In the mode `semi_sync_memory`, a power cut can destroy entries that a replica acknowledged from its page cache.
+Each node therefore has a flag, `vouches`, which is true while its log is known to contain every entry that it has
+acknowledged. The flag survives a process crash, but a power cut clears it. The node sets it again after it has
+caught up with the current primary and flushed its log. An election relies only on the logs of nodes with this flag
+and on the last primary's log, which is complete because a primary flushes every entry before acknowledging it.
 
 A primary is *degraded* while it acknowledges writes with fewer copies than its mode requires.
 """
@@ -28,15 +28,15 @@ class Record:
     epoch: int
     seq: int
     members: Mapping[str, str]
-    """The identity of each member's disk. A disk that is not listed has no vote and does not count as a copy."""
+    """Maps each member to the ID of its disk. A node with any other disk cannot vote or count as a copy."""
     in_sync: tuple[str, ...] | None = None
-    """While degraded, the nodes that have every acknowledged write. An election needs a vote from one of them."""
+    """The nodes that have every acknowledged write, if the primary is degraded. Elections need one of them."""
     joining: str | None = None
     """The member that was just admitted with a new disk. It may vote once a later record clears this field."""
     need: int
-    """The quorum for elections and for storing this record: a majority, not counting a joining new member."""
+    """How many members must vote for a candidate or store this record: a majority, not counting a new member."""
     gave_up: tuple[int, str] | None = None
-    """The last epoch whose election stopped waiting for the previous primary's vote, and that primary's name."""
+    """(epoch, name) if the election for that epoch gave up waiting for the vote of the named former primary."""
 
     @property
     def version(self) -> tuple[int, int]:
@@ -59,7 +59,7 @@ def majority(count: int) -> int:
 
 
 def protected_index(settings: NodeSettings, me: str, own: int, confirmed: Mapping[str, int]) -> int:
-    """Return the last index that has every copy that the mode requires.
+    """Return the last log index that is stored on enough nodes for the replication mode.
 
     The primary `me` has flushed its own log up to `own`. `confirmed` gives the last index that each replica has
     flushed (or written, in `semi_sync_memory`). It omits the replicas that do not count as copies.
@@ -91,10 +91,10 @@ def newest_record(ballots: Mapping[str, Ballot]) -> Record | None:
 def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: bool = False) -> str | None:
     """Return why an election is not won yet, or None if it is. `granted` includes the candidate's own vote.
 
-    Every election needs a majority of the members. The semi-sync modes also need votes from all but `k` data
-    nodes. In `semi_sync_memory`, those voters must have `vouches` set, unless the last primary votes. If the
-    candidate has stopped waiting for that primary (`gave_up`), the votes of all other nodes are sufficient.
-    `sync` and `hybrid` need a vote from a synchronous node.
+    Every election needs a majority of the members. `sync` and `hybrid` also need a vote from a synchronous node.
+    The semi-sync modes, in which `k` replicas confirm each write, need votes from all but `k` data nodes, and
+    those voters must have `vouches` set. `semi_sync_memory` waives that rule if the last primary votes, or if the
+    candidate has stopped waiting for that primary (`gave_up`) and all other data nodes vote.
     """
     record = newest_record(granted)
     if record is None:

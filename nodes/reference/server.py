@@ -27,7 +27,7 @@ MAX_UNREAD = 32 << 20
 """A client is disconnected if its unread replies exceed this many bytes."""
 
 MAX_LEVELS = 100
-"""The maximum nesting depth of a request, which ensures that the node can encode each value again."""
+"""The maximum nesting depth of a request's JSON. Deeper values could be decoded but then fail to be encoded."""
 
 
 class Server:
@@ -70,7 +70,7 @@ class Server:
             self._storage.close()
 
     def wake(self) -> None:
-        """Schedule the node's pending effects for the next iteration of the event loop."""
+        """Arrange for the node's pending effects to be performed in the next iteration of the event loop."""
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._drain)
@@ -108,7 +108,7 @@ class Server:
             handler(*args)
         except passes:
             raise
-        except Exception as error:  # the node may be left half updated
+        except Exception as error:  # the handler may have left the node in an inconsistent state
             self._fail(error)
         self.wake()
 

@@ -12,7 +12,10 @@ MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
 ROUND = 100
-"""An epoch is `round * ROUND + n`, where n is its primary's member number. Two nodes thus never share an epoch."""
+"""An epoch (Raft's term) is `round * ROUND + n`, where n is the primary's 1-based position in the member list.
+
+Two nodes can therefore never be primary in the same epoch.
+"""
 
 
 class Mode(enum.StrEnum):
@@ -27,7 +30,7 @@ class Mode(enum.StrEnum):
 
 
 class Visibility(enum.StrEnum):
-    """When the primary's readers see a write: once it is acknowledged, or as soon as it is in the log."""
+    """When a write becomes visible on the primary: once it is acknowledged, or as soon as it is in the log."""
 
     ON_ACK = "on_ack"
     ON_APPLY = "on_apply"
@@ -56,7 +59,7 @@ class NodeSettings:
     """The configuration of one node. Only `name` differs between the nodes of a cluster.
 
     `sync_set` lists the nodes that must have each write. It defaults to all data nodes in the mode `sync`, and to
-    the first two in `hybrid`. `NUMBERS` describes the numeric fields.
+    the first two in `hybrid`. The dictionary `NUMBERS` below describes the numeric fields.
     """
 
     name: str
@@ -84,15 +87,13 @@ class NodeSettings:
     backlog_bytes: int = 32 << 20
     sessions: int = 10_000
     names: tuple[str, ...] = field(init=False)
-    """All members, in order."""
     peers: tuple[str, ...] = field(init=False)
-    """The other members."""
     data: tuple[str, ...] = field(init=False)
     """The members that store data: all but the witness."""
     witness: bool = field(init=False)
     """Whether this node is the witness."""
     leased: bool = field(init=False)
-    """Whether a primary needs a lease, because another node may be elected without an operator."""
+    """Whether a primary needs a lease. It does unless failover is manual."""
 
     def __post_init__(self) -> None:
         """Compute the derived fields. Raises ValueError if settings conflict."""
@@ -140,15 +141,15 @@ class NodeSettings:
             raise ValueError("heartbeats must come more often than once a lease")
 
     def third_site(self, name: str) -> bool:
-        """Return whether `name` is outside the synchronous pair of `hybrid`. Such a node is never elected."""
+        """Return whether `name` is an asynchronous replica in the mode `hybrid`. Such a node is never elected."""
         return self.mode is Mode.HYBRID and name not in self.sync_set
 
     def asynchronous(self, name: str) -> bool:
-        """Return whether no acknowledgment ever waits for the replica `name`."""
+        """Return whether writes are always acknowledged without waiting for the replica `name`."""
         return self.mode is Mode.ASYNC or self.third_site(name)
 
     def leads(self, name: str, epoch: int) -> bool:
-        """Return whether `name` is the only node that can be primary in `epoch`."""
+        """Return whether `epoch` is reserved for the node `name`."""
         return epoch % ROUND == self.names.index(name) + 1
 
     def primary_of(self, epoch: int) -> str:
@@ -156,7 +157,7 @@ class NodeSettings:
         return self.names[epoch % ROUND - 1]
 
     def epoch_after(self, epoch: int, *, least: int = 0) -> int:
-        """Return this node's epoch in the round after that of `epoch`, or in round `least` if that is later."""
+        """Return this node's epoch in the first round that comes after `epoch`'s round and is at least `least`."""
         return max(epoch // ROUND + 1, least) * ROUND + self.names.index(self.name) + 1
 
 
@@ -240,7 +241,7 @@ def parser() -> argparse.ArgumentParser:
 
 
 def settings_from(options: Mapping[str, Any]) -> NodeSettings:
-    """Return the settings for options given by name. Raises ValueError if the options conflict."""
+    """Build the settings from parsed command-line options. Raises ValueError if the options conflict."""
     fields: dict[str, Any] = {}
     for name in NUMBERS:
         if (value := options.get(name)) is not None:

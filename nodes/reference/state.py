@@ -1,7 +1,7 @@
 """The key-value state to which log entries are applied, including the client sessions that deduplicate retries.
 
-The same entries in the same order give the same state on every node. `put` and `cas` store any JSON value, `add`
-builds a set, `append` a list, and `increment` a number.
+Applying the same entries in the same order gives the same state on every node. `put` and `cas` store any JSON
+value. `add` operates on a set, `append` on a list, and `increment` on a number.
 """
 
 from collections import OrderedDict
@@ -22,7 +22,7 @@ class RejectedError(Exception):
 
 @readonly
 class CommandResult:
-    """A command's return value or error. `unknown` means that an earlier attempt may have taken effect."""
+    """A command's return value or error. `unknown` marks a rejected retry whose original may have taken effect."""
 
     value: Any = None
     error: str | None = None
@@ -30,7 +30,7 @@ class CommandResult:
 
 
 class KeyValueState:
-    """The readable state of a node."""
+    """The keys, values and client sessions of one node."""
 
     def __init__(self, *, sessions: int = 10_000) -> None:
         self.values: dict[str, Any] = {}
@@ -72,7 +72,7 @@ class KeyValueState:
             return CommandResult(error=str(error))
 
     def _transact(self, operations: Sequence[Sequence[Any]]) -> list[list[Any]]:
-        """Carry out all micro-operations `[op, key, …]` or, if one is rejected, none of them."""
+        """Perform the micro-operations `[op, key, …]` atomically. If one is rejected, none takes effect."""
         scratch = KeyValueState()
         for _, key, *_ in operations:
             if key in self.values and key not in scratch.values:
@@ -131,7 +131,7 @@ class KeyValueState:
         return value
 
     def freeze(self) -> Iterator[list[Any]]:
-        """Return an iterator over the rows of a snapshot. Until `thaw`, later commands use copy-on-write."""
+        """Return the rows of a snapshot of the current state. Until `thaw`, values are copied on write."""
         self._copied = set()
         return _rows(dict(self.values), dict(self._sessions))
 
@@ -160,7 +160,6 @@ def _rows(values: dict[str, Any], sessions: dict[str, tuple[int, CommandResult]]
 
 
 def _plain(value: Any) -> Any:
-    """Return a JSON-compatible copy that later commands cannot change."""
     if isinstance(value, set):
         return sorted(value, key=repr)
     return list(value) if isinstance(value, list) else value

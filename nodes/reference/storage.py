@@ -1,6 +1,6 @@
 """Manages a node's data directory: crash recovery, the metadata file and snapshot files.
 
-- `meta`: the disk's identity, the current epoch and the cluster's membership (`rules.Record`).
+- `meta`: the disk's unique ID, the current epoch (Raft's term) and the cluster's membership (`rules.Record`).
 - `flushed`: a lower bound on the last durable index of the log.
 - `snapshot`: the key-value state up to some entry.
 - `log/`: the later entries, in segments (see `wal`).
@@ -10,8 +10,7 @@
 `meta` has two slots with the same content. The node flushes one slot before it writes the other, so the content
 survives a torn write or damage to either slot. The slots are preallocated, so a vote can be stored on a full disk.
 
-A snapshot consists of a header, batches of rows and a row count, each stored as JSON with a length and a checksum.
-It is written under a temporary name, flushed and then renamed, so a crash never leaves a partial snapshot.
+A snapshot is written under a temporary name, flushed and then renamed, so a crash never leaves a partial one.
 """
 
 import contextlib
@@ -43,7 +42,7 @@ class Storage:
     """An open data directory. All methods block, so the server calls the snapshot methods in a worker thread."""
 
     def __init__(self, directory: Path, settings: NodeSettings, *, files: Files, identity: str) -> None:
-        """Open the directory and read it into `recovered`. A blank disk gets `identity`.
+        """Open the directory and read it into `recovered`. If the directory is new, `identity` becomes its ID.
 
         Raises CorruptDiskError, or BlockingIOError if another process has the directory open.
         """
@@ -117,7 +116,7 @@ class Storage:
             self._writer = None
 
     def load_snapshot(self) -> KeyValueState:
-        """Return the state of the current snapshot."""
+        """Return the key-value state that is stored in the current snapshot."""
         state = KeyValueState(sessions=self._sessions)
         self._load(state)
         return state
@@ -159,7 +158,7 @@ class Storage:
         return state, history
 
     def _finish_installation(self) -> None:
-        """Complete an interrupted installation if its log segment exists. Otherwise remove its snapshot."""
+        """Complete an interrupted snapshot installation if the new log exists. Otherwise roll it back."""
         for name in self._files.names(self._directory):
             if name == f"{_WAITING}{self.wal.base_number}":
                 rename_durably(self._files, self._directory / name, self._directory / "snapshot")
@@ -277,7 +276,9 @@ class SnapshotWriter:
 
     def abandon(self) -> None:
         """Remove the partial file."""
-        with contextlib.suppress(OSError):  # a late write error no longer matters
+        with contextlib.suppress(
+            OSError
+        ):  # `close` can report a failed write, but the file is being discarded
             self._files.close(self._descriptor)
         with contextlib.suppress(FileNotFoundError):
             self._files.unlink(self._temporary)
@@ -290,7 +291,10 @@ class SnapshotWriter:
 
 
 def read(path: Path, state: KeyValueState, *, files: Files) -> tuple[int, list[Range]]:
-    """Load a snapshot into an empty state. Return its last index and epoch ranges, or raise BadSnapshotError."""
+    """Load a snapshot into an empty `state`. Raises BadSnapshotError.
+
+    Return the last log index that the snapshot covers, and the index range of each epoch up to there.
+    """
     chunks = _chunks(path.name, read_whole(files, path))
     head = next(chunks, None)
     if not isinstance(head, dict) or "history" not in head:

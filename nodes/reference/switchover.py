@@ -14,7 +14,7 @@ SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
 
 class Handover:
-    """The period in which a primary waits to step down. Only a switchover has a `successor` and a `request`."""
+    """A primary's pending step-down. A switchover sets `successor` and the number of the operator's `request`."""
 
     def __init__(self, core: NodeCore, now: int, successor: str | None = None, request: int = 0) -> None:
         self._core = core
@@ -25,8 +25,9 @@ class Handover:
     def obstacle(self, confirmed: dict[str, int]) -> str | None:
         """Return why the primary cannot step down yet, or None.
 
-        The successor must have confirmed the whole log; in a shutdown, every connected replica must. The connected
-        nodes must also be able to elect the successor, because an election may need more nodes than a write does.
+        A shutdown waits until every connected replica has confirmed the whole log. A switchover waits until the
+        successor has, and until enough nodes are connected to elect it. An election may need more nodes than a
+        write does.
         """
         core = self._core
         peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
@@ -40,7 +41,7 @@ class Handover:
         return lacks and f"an election {lacks}"
 
     def finish(self, epoch: int) -> BecomeReplica:
-        """Tell the successor to take over. The caller must apply the returned role change immediately."""
+        """Tell the successor, if any, to take over. The caller must apply the returned role change immediately."""
         if self._successor is None:
             return SHUTS_DOWN
         self._core.send(self._successor, ms.TakeOver(epoch=epoch))
@@ -70,7 +71,6 @@ class Stopping(NodeRole):
                 core.out.append(fx.Stop())
 
     def tick(self, now: int) -> None:
-        """Do nothing but wait for the disk."""
         self._wake_ns = now + self._core.settings.election_ns
 
     def wake_at(self) -> int:

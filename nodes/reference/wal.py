@@ -1,18 +1,19 @@
 """The write-ahead log on disk, which is a sequence of append-only segment files, and its crash recovery.
 
-Segments are preallocated, so a full disk never interrupts a write and zeros indicate the end of the data. A
-segment has a header (a magic number and the index of its first entry) followed by frames (see `log`). A frame with
-index 0 is a control record, called a *mark*. Its epoch field contains its type, and its payload is an index n:
+Segments are preallocated and filled with zeros, so a full disk never interrupts a write. A segment has a header (a
+magic number and the index of its first entry) followed by *frames*, which are encoded entries (see `log`). A frame
+with index 0 is a control record, called a *mark*. A mark stores its type in the frame's epoch field, and a log
+index n in the payload. There are three types:
 
-- FLUSHED precedes each write to the segment, and records that the entries up to n were durable at that time.
+- FLUSHED precedes each batch of entries, and records that the entries up to n were already durable.
 - CUT records that the log was truncated after entry n. The mark is written twice, and flushed each time.
 - BASE begins a segment, and records that a snapshot of the entries up to n replaces all older segments.
 
 After each flush, the last durable index is also written to the small file `flushed`, which is called the *hint*.
 
-The log ends at the last intact frame of the last segment. Recovery removes a torn tail, because it was never
-durable and therefore never acknowledged. If a later mark or the hint shows that the damaged bytes had been
-durable, recovery raises CorruptDiskError instead.
+The log ends at the last intact frame of the last segment. Recovery treats any bytes after that frame as a torn
+write, which was never acknowledged, and erases them. However, if the hint or a mark among those bytes shows that
+the damaged data had been durable, recovery raises CorruptDiskError.
 """
 
 import errno
@@ -43,7 +44,7 @@ class RecoveredLog:
     segments: list[tuple[Path, int]] = field(default_factory=list)
     """Each segment file, with the index in its header."""
     end_offset: int = 0
-    """Where the intact frames end in the last file. They are followed by `torn_bytes` of garbage."""
+    """The byte offset at which the intact frames end in the last segment. `torn_bytes` of garbage follow."""
     torn_bytes: int = 0
 
     @property
@@ -58,7 +59,7 @@ def mark(kind: int, index: int) -> bytes:
 
 
 def first_mark(files: Files, path: Path) -> int | None:
-    """Return the kind of the mark that opens a segment, or None if there is none."""
+    """Return the type of the mark at the start of a segment, or None if there is none."""
     with opened(files, path) as descriptor:
         frame = _intact_frame(files.read(descriptor, MARK_BYTES, HEADER.size), 0)
     index, kind = position(frame) if frame else (None, None)
@@ -112,7 +113,6 @@ def _replay(frame: bytes, found: RecoveredLog, path: Path) -> None:
 
 
 def _check_tail(data: bytes, found: RecoveredLog, flushed: int, problem: str) -> None:
-    """Raise CorruptDiskError if anything proves that the log was durable beyond its last intact frame."""
     proven = max([flushed, *_marks(data, found.end_offset, FLUSHED)])
     if proven > found.last:
         raise CorruptDiskError(f"{problem}, but entries up to {proven} were durable")
@@ -121,7 +121,7 @@ def _check_tail(data: bytes, found: RecoveredLog, flushed: int, problem: str) ->
 
 
 def _marks(data: bytes, offset: int, kind: int) -> list[int]:
-    """Return the values of the intact marks of one kind after `offset`."""
+    """Return the log indexes stored in the intact marks of type `kind` after byte `offset`."""
     values: list[int] = []
     while (offset := data.find(HEAD.pack(0, kind), offset)) >= 0:
         frame = _intact_frame(data, offset - FRAME.size)
@@ -162,7 +162,7 @@ class Wal:
         self.spare = SpareSegment(directory / "spare", files, segment_bytes)
         self._offset = 0
         self.base_number: int | None = None
-        """The number of the newest segment that began with a BASE mark at recovery, or None."""
+        """The number of the newest segment that starts with a BASE mark, as found by recovery, or None."""
         self.found = self._recover()
         self._flushed = self.found.last
 
@@ -204,7 +204,7 @@ class Wal:
     def synced(self, upto: int) -> None:
         """Note that the entries up to `upto` are durable. Raises OSError if the hint cannot be written.
 
-        A full disk is not an error here, because the entries are durable without the hint.
+        A full disk is the exception: it is ignored, because the entries are durable even without the hint.
         """
         while self._retired:
             self._files.close(self._retired.pop())
@@ -343,7 +343,7 @@ class SpareSegment:
         self._size = size_bytes
         self._lock = threading.Lock()
         if files.exists(path) and read_whole(files, path).rstrip(b"\0"):
-            files.unlink(path)  # a crash interrupted the start of a segment
+            files.unlink(path)  # a crash occurred while this file was being turned into a segment
         self.ready = files.exists(path)
 
     def prepare(self, least_bytes: int = 0) -> None:

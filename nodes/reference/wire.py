@@ -3,8 +3,7 @@
 A frame is `size u32 | header size u32 | header | blob`. `size` counts the bytes after it, and the header is a JSON
 object. A client's request has an `id`, which the answer repeats.
 
-For speed, this module reuses one JSON encoder and one decoder, and uses msgspec if it is installed. It falls back
-to `json` for values that msgspec treats differently. NaN and infinity are rejected in both directions.
+For speed, this module uses msgspec if it is installed. NaN and infinity are rejected in both directions.
 """
 
 import json
@@ -25,7 +24,7 @@ class ProtocolError(Exception):
 
 
 def pack(header: bytes, blob: bytes = b"") -> bytes:
-    """Return a frame."""
+    """Return the frame that contains `header` and `blob`."""
     return _SIZES.pack(4 + len(header) + len(blob), len(header)) + header + blob
 
 
@@ -74,7 +73,7 @@ class FrameSplitter:
 _encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 _c_encode: Callable[[Any, int], tuple[str, ...]] | None = None
 if make := getattr(encoder, "c_make_encoder", None):
-    # `JSONEncoder.encode` builds this encoder on every call. This one omits the check for circular references.
+    # `JSONEncoder.encode` would build a C encoder on every call. Build it once, without the check for cycles.
     _c_encode = make(
         None, _encoder.default, encoder.encode_basestring_ascii, None, ":", ",", False, False, False
     )
@@ -117,7 +116,7 @@ def to_json_fast(value: Any) -> bytes:
         try:
             data = _fast_encode(value)
         except (MsgspecError, UnicodeError, OverflowError):
-            return to_json(value)  # half a surrogate pair, or a number of more than 64 bits
+            return to_json(value)  # msgspec rejects lone surrogates and integers of more than 64 bits
         if data.isascii() and _DELETE not in data:
             return data
     return to_json(value)
@@ -129,7 +128,7 @@ def from_json(data: bytes | bytearray) -> Any:
         try:
             return _fast_decode(data)
         except (MsgspecError, UnicodeError):
-            pass  # half a surrogate pair, or invalid JSON
+            pass  # msgspec rejects lone surrogates, which `json` accepts
     return _decode(data.decode())
 
 

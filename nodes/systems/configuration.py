@@ -1,8 +1,8 @@
 """Reads a user's database configuration files, and merges them with Acked's values and a scenario's `parameters`.
 
 A server never runs on the user's file itself. A `Dialect` describes which options are safe to copy, and the
-adapter writes those options into a new file. For all other options, Acked keeps only the name. If omitting an
-option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
+adapter writes those options into a new file. All other options are omitted, and Acked records only their names. If
+omitting an option could change the verdict, a `Rule` either rejects the file or adds a warning to the verdict.
 """
 
 import os
@@ -48,7 +48,7 @@ RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
 """The scenarios in which the primary restarts without the data that was only in the memory of its process."""
 
 FLUSH_STEP = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
-"""The last step of a fix that turns flushing on."""
+"""An instruction and its shell command. Acked shows them last when it recommends turning flushing on."""
 
 WORD = r"[\w.+-]{1,40}"
 """The pattern of a value that is a single keyword, such as `remote_write`."""
@@ -63,7 +63,7 @@ _NEVER_PLAIN = (
     r".*(pass|secret|token|auth|ssl|tls|socket).*"
     r"|(.*[_.-])?(key|user|host|address|port|command|cmd|path|directory)|.*(dir|file|name)"
 )
-"""The names of options whose values may be secret or host-specific even if numeric, as in `requirepass 1234`."""
+"""Matches options whose values may be secret or host-specific even if numeric, as in `requirepass 1234`."""
 
 
 class Include(Struct, frozen=True):
@@ -83,7 +83,7 @@ class Rule(Struct, frozen=True, kw_only=True):
     values: str = ".+"
     """The pattern of the option's value."""
     effect: str
-    """What the option does. The message consists of the option's name, followed by this text."""
+    """What the option does. The warning or error consists of the option's name, followed by this text."""
     advice: str = ""
     """What the user should do. If this is set, the file is rejected. Otherwise Acked only warns."""
     replicas: bool = False
@@ -91,9 +91,9 @@ class Rule(Struct, frozen=True, kw_only=True):
     repeats: bool = False
     """Whether every line that sets the option counts. Otherwise only the last line does."""
     unless: tuple[str, ...] = ()
-    """Options that turn this rule off. Each does so if the file sets it to a value that no rule matches.
+    """Other options that disable this rule if the file sets any of them to a harmless value.
 
-    An option that has no rule of its own must also be set to true.
+    For an option that has rules of its own, a value is harmless if no rule matches it. Otherwise it must be true.
     """
 
 
@@ -126,13 +126,13 @@ class Dialect(Struct, frozen=True, kw_only=True):
     canonical: Callable[[str], str]
     """Returns the canonical spelling of an option's name."""
     durable: Mapping[str, str]
-    """The options that affect durability, with the defaults to assume until a server reports its values."""
+    """The options that affect durability, and their defaults. Acked uses these until a server reports its own."""
     texts: Mapping[str, str]
     """Maps a pattern of option names to the pattern of the values that are safe to copy."""
     left_out: str
     """The pattern of the options that are omitted because they would break the test cluster."""
     needed: Mapping[str, str]
-    """The values that Acked needs to clone, compare and reach nodes. Only a scenario can override them."""
+    """The values that Acked needs to clone, compare and connect to nodes. The user's files cannot change them."""
     reserved: tuple[str, ...]
     """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
@@ -148,7 +148,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
         return replace(self.read_in_order(files), beside=tuple(map(str, beside)))
 
     def find_persisted(self, files: Sequence[Path]) -> list[Path]:
-        """Return the `persisted` files in the directories of `files`, unless `files` already includes one."""
+        """Return the files named `persisted` that are next to `files`, unless `files` already includes one."""
         if not self.persisted or any(file.name == self.persisted for file in files):
             return []
         return list(filter(os.path.lexists, dict.fromkeys(file.parent / self.persisted for file in files)))
@@ -174,7 +174,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
         )
 
     def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
-        """Yield the lines that rules examine. Each value may be secret, and is replaced by its rule's name."""
+        """Yield the lines that rules examine. Values may be secret, so the matching rule's name replaces each."""
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
@@ -202,7 +202,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
                 yield from self._lines(included, f"{line.origin}: the included file", opened, home)
 
     def _is_harmless(self, line: ConfigLine) -> bool:
-        """Return whether a line is safe to copy. Raises UsageError for an invalid value of a durable option."""
+        """Return whether a line is safe to copy. Raises UsageError if a `durable` option has an invalid value."""
         name, value = line.name, line.value
         pattern = next((values for names, values in self.texts.items() if _matches(names, name)), None)
         if name in self.durable:
@@ -219,8 +219,9 @@ class Dialect(Struct, frozen=True, kw_only=True):
 class Parameters:
     """The merged options of the servers in a run. The constructor raises SettingError.
 
-    A scenario's `parameters` override the user's files, which override the values that Acked needs. The `presets`
-    apply only if there are no files. In `parameters`, a list repeats an option, and null sets it without a value.
+    A scenario's `parameters` override both the user's files and `Dialect.needed`. If the user gave no files, the
+    adapter's `presets` are used instead. In `parameters`, a list sets an option once for each element, and null
+    sets an option that takes no value.
     """
 
     def __init__(
@@ -246,14 +247,14 @@ class Parameters:
         answers = files.answers if files else ()
         current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
         self.values = {**dialect.durable, **self.written, **current}
-        """The effective values. A value reported by the server is preferred, unless the option changed later."""
+        """The effective values. A value that the server reported wins, unless the option has changed since."""
         self.matched_rules = self._match_rules(
             config, {dialect.canonical(str(name)) for name in options.parameters}
         )
-        """Maps the name of an option to the name of the warning rule that it matches."""
+        """Maps each option that causes a warning to the name of the rule that it matches."""
 
     def cite(self, name: str) -> str:
-        """Return "FILE:LINE: NAME" for an option. If no line sets the option, list all files instead."""
+        """Return "FILE:LINE: NAME" for an option. If no line sets it, all file names replace FILE:LINE."""
         files = self._files or Configuration(files=("the scenario",))
         own = (line for line in self.lines if line.origin != "Acked")
         origins = {**files.left_out, **{line.name: line.origin for line in (*files.watched, *own)}}
@@ -272,13 +273,13 @@ class Parameters:
             raise self.refusal(name, f"{why}. Add --nodes {needed + 1}")
 
     def force(self, name: str, value: str, why: str) -> None:
-        """Override an option with Acked's own value. `why` is reported as part of the value's origin."""
+        """Override an option with Acked's own value. Reports show `why` next to the value."""
         self.lines[:] = (line for line in self.lines if line.name != name)
         self.lines.append(ConfigLine(name, value, f"Acked, {why}"))
         self.written[name] = self.values[name] = value
 
     def deployment(self, cluster: Iterable[str], warnings: Iterable[str]) -> Deployment:
-        """Return the adapter's description of the cluster and its warnings, plus the notes on the user's files."""
+        """Combine the adapter's `cluster` description and `warnings` with Acked's notes on the user's files."""
         files, rules = self._files or Configuration(files=()), self._dialect.rules
         read = (
             f"Acked also read {each}, which is next to your file and overrides it." for each in files.beside
@@ -293,7 +294,10 @@ class Parameters:
         return Deployment((*cluster, *read), (*warnings, *rule_warnings, *foreign))
 
     def describe(self, shown: Mapping[str, str], by_role: Collection[str] = ()) -> Sequence[ServerSetting]:
-        """Implement `System.settings`, given the values `shown` by a server and the options set `by_role`."""
+        """Implement `System.settings`.
+
+        `shown` has the values that a server reports. `by_role` names the options that depend on a node's role.
+        """
         origins = {
             **dict.fromkeys(by_role, "Acked, by the node's role"),
             **{e.name: e.origin for e in self.lines},
@@ -307,7 +311,7 @@ class Parameters:
         ]
 
     def _match_rules(self, config: SystemConfig, given: Collection[str]) -> dict[str, str]:
-        """Return the matching rules that only warn, or raise SettingError. Options in `given` are not checked."""
+        """Return `matched_rules`, ignoring the options in `given`. Raises SettingError to reject a file."""
         watched, met = config.configuration.watched if config.configuration else (), {}
         last = {line.name: line for line in watched}
         harmless = {name for name, line in last.items() if line.value is None}
@@ -334,7 +338,7 @@ class Parameters:
 
 
 def parameters_of(fix: Fix) -> dict[str, object]:
-    """Return the server options that a fix changes. A fix maps paths such as `parameters.fsync` to new values."""
+    """Return the server options that a recommended fix changes. Its keys are paths such as `parameters.fsync`."""
     return {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("parameters.")}
 
 
@@ -357,7 +361,7 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _copy_in(home: Path, path: Path) -> Path | None:
-    """Look in `home` for a copy of the included file `path`. The longest matching suffix of `path` wins."""
+    """Look in `home` for a copy of the included file `path`, trying the longest suffix of `path` first."""
     if not path.is_absolute() or path.is_relative_to(home.absolute()):
         return path
     copies = (home.joinpath(*path.parts[first:]) for first in range(1, len(path.parts)))

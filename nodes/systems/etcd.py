@@ -1,6 +1,7 @@
 """etcd as a system under test, through the JSON gateway of its v3 API (docs/reference/systems.md).
 
-Each element of a list is stored as a separate key, `LIST/ELEMENT`. The keys' revisions give the list's order.
+Acked's workload appends integers to named lists. Each element is stored as a separate etcd key, `LIST/ELEMENT`,
+and the revisions of those keys give the order of the list.
 """
 
 import base64
@@ -49,7 +50,7 @@ class EtcdClient:
         self._http = aiohttp.ClientSession(_url(machine, port))
 
     async def append(self, key: str, element: int) -> Reply:
-        """Put a new key. A `guarded` client uses a transaction that first checks that no list key has a lease."""
+        """Append to the list `key`. If `guarded`, use a transaction that checks that no element has a lease."""
         put = {"key": _encoded(f"{key}/{element}")}
         if not self._guarded:
             await self.call("kv/put", **put)
@@ -100,7 +101,7 @@ class _Options(ReleaseOptions, frozen=True):
 
 
 class EtcdSystem(SystemWithBuild):
-    """An etcd cluster. The first node is its first leader, and the clients are spread over all members."""
+    """An etcd cluster. Acked makes the first node the initial leader, and spreads the clients over all members."""
 
     name = "etcd"
     client_class = EtcdClient
@@ -208,7 +209,7 @@ class EtcdSystem(SystemWithBuild):
 
 def _elements(answer: Mapping[str, Any]) -> list[int]:
     entries = sorted(answer.get("kvs", ()), key=lambda entry: int(entry["create_revision"]))
-    # A put that was applied twice has version 2, and is reported as a duplicate element.
+    # A put that was applied twice leaves its key at version 2. The element then appears twice in the result.
     return [
         int(base64.b64decode(entry["key"]).rpartition(b"/")[2])
         for entry in entries

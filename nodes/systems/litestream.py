@@ -31,7 +31,7 @@ _SCHEMA = "PRAGMA journal_mode = WAL; CREATE TABLE elements (list BLOB, element 
 
 
 class SqliteProgramClient:
-    """Runs the program `sqlite3` on the node for each operation. Every error leaves the outcome unknown."""
+    """Runs the program `sqlite3` on the node for each operation. After any error, the outcome is unknown."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -53,7 +53,7 @@ class SqliteProgramClient:
         """Do nothing, because each operation opens and closes its own connection."""
 
     async def execute(self, statement: str) -> list[int]:
-        """Return the numbers that a statement selects. A missing database is an error, and is not created."""
+        """Run a statement and return the integers that it selects. Fails if the database file does not exist."""
         database = f"file:{quote(_database(self._machine))}?mode=rw"
         commands = (".timeout 1000", "PRAGMA synchronous = FULL;", statement)
         output = await output_of(self._machine, "sqlite3", "-init", "/dev/null", "-bail", database, *commands)
@@ -94,7 +94,7 @@ class LitestreamSystem(SystemWithBuild):
         if isinstance(machine, OwnFiles):
             self._replica = f"{machine.software}/litestream-replica"
             await output_of(machine, "rm", "-rf", self._replica)
-        else:  # outside the disk, so the directory survives a disk loss but is removed with the machine
+        else:  # this directory survives the loss of the node's disk, but is removed with the machine
             self._replica = f"{machine.directory}-replica"
 
     async def start(self, machine: Machine) -> None:

@@ -1,7 +1,7 @@
 """The system `managed`: a hosted PostgreSQL or MariaDB service that Acked reaches only by its connection string.
 
-The endpoint is treated as one node, whichever server is behind it. A run creates one table with a random name,
-and drops the table when it ends.
+The service's endpoint is treated as one node, regardless of which server is behind it. A run creates one table
+with a random name, and drops the table at the end.
 """
 
 import os
@@ -30,11 +30,10 @@ from nodes.systems.sql.connections import AdminPool, SqlClient
 class _Dialect(NamedTuple):
     parse: Callable[[str], object]
     connect: Callable[[str, str], SqlClient]
-    """Takes the URL and the name of the table."""
     error: type[Exception]
     create_table: str
     identity: str
-    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. NAME survives a restart."""
+    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. Restarts do not change NAME."""
     version: str
 
 
@@ -42,7 +41,7 @@ def _mariadb_parameters(url: str) -> dict[str, Any]:
     parts = urlsplit(url)
     query = dict(parse_qsl(parts.query, keep_blank_values=True))
     if query.keys() - {"ssl-ca"}:
-        raise UsageError("a mariadb:// URL has only the parameter ssl-ca")
+        raise UsageError("a mariadb:// URL accepts only the parameter ssl-ca")
     return {
         "host": parts.hostname,
         "port": parts.port or 3306,
@@ -58,8 +57,8 @@ _POSTGRESQL = _Dialect(
     connect=lambda url, table: postgresql.PostgresClient(url, table=table),
     error=psycopg.Error,
     create_table=postgresql.CREATE_TABLE,
-    # A server is named by its address and, if this user may see it, its data directory. The timeline would not
-    # identify a server, because Patroni increments it on a restart.
+    # A server is identified by its address and, if the database user may read it, its data directory. The timeline
+    # ID is unsuitable, because Patroni increments it even when the same server restarts.
     identity="SELECT concat(host(inet_server_addr()), ':', inet_server_port(),"
     " (SELECT ' in ' || setting FROM pg_settings WHERE name = 'data_directory'), '|', started, '|',"
     " extract(epoch FROM clock_timestamp() - started)) FROM pg_postmaster_start_time() AS started"
@@ -91,7 +90,7 @@ class _Options(api.Options, frozen=True):
 class ManagedSystem(api.System):
     """A database service that is operated outside Acked.
 
-    Set either `url` or, if the URL contains a password, `url_env`: the environment variable that contains it.
+    Set either `url` or `url_env`, which names an environment variable. A URL with a password requires `url_env`.
     """
 
     name = "managed"
@@ -109,7 +108,7 @@ class ManagedSystem(api.System):
         if self._url and _dialect_of(self._url) is None:
             raise SettingError("url", f"a URL {_SCHEMES}")
         if re.search("://[^@]*:.*@|password=", self._url):
-            raise SettingError("url", "the run's record would show this password: use url_env")
+            raise SettingError("url", "this password would be saved with the run's results: use url_env")
         if len(config.nodes) != 1:
             raise SettingError("nodes", "an endpoint counts as one node: set nodes: 1")
         self._table = f"acked_{secrets.token_hex(6)}"
@@ -119,7 +118,8 @@ class ManagedSystem(api.System):
         self._namesake = ""
 
     def contract(self) -> api.Contract:
-        # Failover counts as manual, because nothing is known about the provider's elections, fencing and timeouts.
+        # Acked knows nothing about the provider's elections, fencing and timeouts. It therefore expects only the
+        # guarantees of a manual failover.
         contract = api.contract_for(self.config.mode, self.config.nodes, failover=api.Failover.MANUAL)
         contract = contract.with_reads(replicas_show_pending_writes=True).with_failover(reconnect_s=None)
         if contract.mode is Mode.ASYNC:
@@ -149,8 +149,9 @@ class ManagedSystem(api.System):
     async def identity(self, node: str) -> str:
         """Return the server's name, with a suffix if it has replaced another server with the same name.
 
-        Servers can share a name, for example behind a floating address. A new start time alone may only mean a
-        restart. But a server that started before the previous one last answered must be a different server.
+        Servers can share a name, for example behind a floating address. A changed start time is not enough to tell
+        them apart, because a restart also changes it. The server is known to be a different one only if it was
+        already running when the previous server last answered.
         """
         asked_s = time.monotonic()
         if not (answer := await self._ask(self._dialect.identity)):

@@ -1,7 +1,7 @@
 """NATS JetStream as a system under test (docs/reference/systems.md).
 
-The cluster has one stream, with a replica on every server. Each list is a subject of that stream, and each
-element is a message.
+The cluster has one stream, with a replica on every server. Acked's workload appends integers to named lists. Each
+list is a subject of the stream, and each element is a message.
 """
 
 import asyncio
@@ -65,7 +65,7 @@ class NatsClient:
     """A client of one server. The driver never reconnects, so no message is buffered or sent twice.
 
     A batched read during a write can deadlock NATS 2.12.1. Unless `batch_reads` is set, the client therefore uses
-    batches only when it reads several lists at once. Acked does that only after all writes have ended.
+    batches only when it reads several lists at once, which happens only after the workload has stopped writing.
     """
 
     def __init__(
@@ -141,7 +141,7 @@ class NatsClient:
         self._error = error
 
     async def _read(self, key: str, *, batched: bool) -> list[int]:
-        """Read a subject by direct gets. A server before 2.11 ignores `batch`, and sends one message."""
+        """Read a subject with JetStream's Direct Get. Servers before 2.11 ignore `batch` and send one message."""
         connection = await self._connected()
         inbox = await connection.subscribe(connection.new_inbox())
         elements: list[int] = []
@@ -174,7 +174,7 @@ class NatsClient:
                 await inbox.unsubscribe()
 
     async def _failure(self, reason: str) -> OperationFailed:
-        """Return the error for a request that had no recipient: DoesNotExist if the stream is gone."""
+        """Return the error for a request that had no responders. It is DoesNotExist if the stream is gone."""
         with contextlib.suppress(NatsError, NodeError, OperationFailed, TimeoutError):
             try:
                 await asyncio.wait_for(self.request(f"$JS.API.STREAM.INFO.{STREAM}", {}), 0.5)
@@ -200,7 +200,7 @@ class _Options(ReleaseOptions, frozen=True):
         str, Meta(description="how often a server flushes: a time such as 10s, or always")
     ] = ""
     batch_reads: Annotated[
-        bool, Meta(description="read in batches during the run, which can deadlock 2.12.1")
+        bool, Meta(description="read in batches during the run, which can deadlock NATS 2.12.1")
     ] = False
 
 
@@ -209,7 +209,7 @@ class NatsSystem(SystemWithBuild):
 
     name = "nats"
     client_class = NatsClient
-    # The effects of each operation. No `Effect` fits `remove_server`, so it is omitted, which means "unknown".
+    # The maintenance operations and their effects. `remove_server` is omitted because its effects are unknown.
     operations: Mapping[str, Collection[Effect]] = {
         "add_consumer": (),
         "flip_bit": (Effect.BIT_FLIPPED,),
@@ -236,7 +236,7 @@ class NatsSystem(SystemWithBuild):
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
-        """Return the guarantees: writes are on the disks of a majority, and direct gets may be stale."""
+        """Return the guarantees: writes are on the disks of a majority, and reads may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
         return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
@@ -273,7 +273,8 @@ class NatsSystem(SystemWithBuild):
     async def status(self, node: str) -> NodeStatus:
         """Return the role of the server's replica, and its last sequence number.
 
-        If the stream no longer exists, the metadata leader counts as the primary, because it answers the clients.
+        If the stream no longer exists, the leader of JetStream's metadata group counts as the primary, because it
+        is then the server that answers the clients.
         """
         report = await self._admin.monitor(node, "jsz?streams=true")
         stream = _stream_in(report)
@@ -382,7 +383,7 @@ class NatsSystem(SystemWithBuild):
                 "routes": [
                     f"nats://{endpoint(each, self.ports['cluster'])}" for each in self.machines.values()
                 ],
-                # Any replica may answer a direct get. Forbid forwarding them, so that each read is served locally.
+                # Do not route Direct Get requests between servers, so that each server answers its own reads.
                 "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             }
         for path, value in self._parameters.items():

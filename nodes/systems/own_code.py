@@ -19,7 +19,7 @@ from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
-    """Copy to each remote machine the `wanted` paths of the source directory `code`, and the files in `more`."""
+    """Copy source files to each remote machine: the paths `wanted` under `code`, and the extra files in `more`."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
         package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)
@@ -44,7 +44,7 @@ async def _unpack(package: source_code.Package, machine: Machine) -> None:
 
 
 class ConnectionPool:
-    """A connection pool that sends requests to nodes, and reuses each connection for the same node.
+    """Sends requests to nodes, and keeps idle connections open for reuse.
 
     If `greet` is given, it is called on each new connection before the first request.
     """

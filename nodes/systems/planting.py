@@ -1,4 +1,7 @@
-"""Plants a bug, to test that Acked finds it, in a copy of the source of the reference store or the file mirror."""
+"""Plants a deliberate bug in a copy of a server's source code, to test that Acked finds the bug.
+
+The server is one of Acked's own: the reference store or the file mirror.
+"""
 
 import shutil
 from functools import cache

@@ -28,7 +28,7 @@ class Postgres:
         self._programs: dict[str, str] = {}
 
     async def home(self, machine: Machine) -> str:
-        """Find the programs, and return the directory of the user `postgres`."""
+        """Locate PostgreSQL's programs, and return the home directory of the user `postgres`."""
         if machine.name not in self._programs:
             server = await Build("postgresql", {}).program(
                 machine, await packaged_program(machine, "postgres")
@@ -43,7 +43,8 @@ class Postgres:
         schema = (
             CREATE_TABLE.format(table=TABLE),
             "CREATE EXTENSION amcheck",
-            # Otherwise the sessions of timed-out clients queue behind a waiting commit and use up all connections.
+            # Without a lock timeout, sessions whose clients have timed out would queue behind a blocked commit
+            # and use up all connections.
             "ALTER ROLE postgres SET lock_timeout = '3s'",
         )
         await initdb(account, programs, "pg")
@@ -51,8 +52,8 @@ class Postgres:
         await output_of(machine, "mv", f"{account.home}/pg", directory)
 
     def command(self, machine: Machine, directory: str) -> list[str]:
-        # The server always has PID 2 in its namespace. It therefore finds its own PID in a `postmaster.pid` that
-        # was replicated from the other machine, and treats the file as stale.
+        # The directory may contain a `postmaster.pid` that was replicated from the other machine. That does not
+        # block startup: the server always has PID 2 in its namespace, and ignores a file that names its own PID.
         options = (
             f"--{each}" for each in (*_SMALL, f"listen_addresses={machine.address}", f"port={self._port}")
         )

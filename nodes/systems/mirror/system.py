@@ -1,4 +1,4 @@
-"""The system `mirror`: runs an application on Acked's file mirror, and acts as the mirror's operator.
+"""The system `mirror`: runs an application on Acked's file mirror, and performs promotions and switchovers.
 
 The mirror replicates a directory between two nodes, called sides. A third node, the witness, records which side is
 the primary. Each promotion starts a new generation (an epoch). The application (SQLite or PostgreSQL) runs on the
@@ -55,11 +55,12 @@ from nodes.systems.sqlite import system as sqlite
 ANSWER_S = 1.0
 FORCE_S = 10.0
 ATTEMPTS = 3
-"""After this many attempts, a side that is still resynchronizing is no longer reported as joining."""
+"""A side that needs more than this many attempts to resynchronize is no longer listed in `NodeStatus.joining`."""
 OPEN_S = 60.0
 """How long an application may take to recover on the secondary's files."""
 
-_FILE = "/dev/shm/mirror.toml"  # noqa: S108 - each machine has its own /dev/shm, which a full disk does not affect
+# Each machine has its own /dev/shm, which stays writable when the machine's disk is full.
+_FILE = "/dev/shm/mirror.toml"  # noqa: S108
 _ROLES = {
     State.PRIMARY: Role.PRIMARY,
     State.ALONE: Role.PRIMARY,
@@ -82,14 +83,14 @@ class _Options(sqlite.SqliteOptions, frozen=True):
         Meta(
             ge=0,
             le=600_000,
-            description="how long a flush waits before the primary continues alone; 0: forever",
+            description="how long a flush waits before the primary continues alone (0 means forever)",
         ),
     ] = 0
     bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
 
 
 class MirrorSystem(System):
-    """The file mirror under SQLite or PostgreSQL. The last of its three nodes is the witness."""
+    """SQLite or PostgreSQL running on the file mirror. The last of the three nodes is the witness."""
 
     name = "mirror"
     client_class = sqlite.SqliteClient  # the clients of all applications have the same operations
@@ -214,7 +215,7 @@ class MirrorSystem(System):
         async def has_taken_over() -> bool:
             return (await self.status(node)).role is Role.PRIMARY
 
-        # A fault that kills the node also kills this idle process. In that case, the node must stay down.
+        # This idle process detects whether a fault kills the node meanwhile. If so, the node must stay down.
         marker = await old.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         try:
             await self._processes[old.name].stop()
@@ -225,7 +226,7 @@ class MirrorSystem(System):
                 await marker.stop()
 
     async def compare(self, one: str, other: str) -> int | None:
-        """Compare two sides by generation. In a tie, the primary is ahead. None means a side is inconsistent."""
+        """Compare two sides by generation. The primary wins a tie. Return None if either copy is inconsistent."""
         ranks = []
         for node in (one, other):
             answer = await self._ask(node)
@@ -290,7 +291,7 @@ class MirrorSystem(System):
 
 
 class _CountingClient:
-    """A client that marks a write as degraded if the primary may have flushed it without replicating it."""
+    """A client that marks a write as degraded (under-replicated) if it may have been flushed on one side only."""
 
     def __init__(self, client: Any, status: Callable[[str], Awaitable[dict[str, Any]]]) -> None:
         self._client, self._status = client, status
@@ -321,7 +322,7 @@ def _check(options: _Options, config: SystemConfig) -> None:
     if len(config.nodes) != 3:
         raise SettingError("nodes", "the mirror has three nodes: two sides and a witness", ("3",))
     if config.mode is Mode.ASYNC and options.alone_after_ms:
-        raise SettingError("alone_after_ms", "async never waits for the peer")
+        raise SettingError("alone_after_ms", "in async mode, the primary never waits for the secondary")
     if options.bug is not None and options.bug not in planted.BUGS:
         raise SettingError("bug", f"{options.bug!r} is not a planted bug of the mirror", tuple(planted.BUGS))
     for name in ("journal", "synchronous"):
@@ -330,7 +331,7 @@ def _check(options: _Options, config: SystemConfig) -> None:
 
 
 class Application(Protocol):
-    """A server with one data directory. Methods raise NodeError, or MissingError if a program is missing."""
+    """A server that runs on the mirror. Methods raise NodeError, or MissingError for a missing program."""
 
     async def home(self, machine: Machine) -> str:
         """Return a directory on the machine's disk that the server can access. Called before each start."""

@@ -32,14 +32,14 @@ _CONFLICTS = (
     1213,  # deadlock
 )
 _ROLLED_BACK = (
-    1142,  # no right to use the table
-    1205,  # timeout of a lock wait
+    1142,  # permission denied for the table
+    1205,  # lock wait timeout
     1290,  # the server is read-only
 )
 
 
 class MySQLClient:
-    """A client of the server that `parameters` describe: aiomysql's `host`, `port`, `user`, `password`, `db`.
+    """A client of one server. `parameters` are the keyword arguments for `aiomysql.connect`.
 
     `node` is recorded in each reply. `table` is inserted into statements unescaped, so it must be trusted.
     """
@@ -82,7 +82,7 @@ class MySQLClient:
         return Reply(node=self._node)
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send a statement and return its rows. Any error but a `Conflict` ends the connection."""
+        """Send a statement and return its rows. Any error other than a `Conflict` closes the connection."""
         connection = self._connection or await self._connect()
         try:
             cursor = await connection.cursor(aiomysql.DictCursor)
@@ -113,7 +113,7 @@ class GaleraClient(MySQLClient):
     """A client for Galera. If a node loses its quorum, a commit can return a deadlock error yet take effect."""
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send a statement. If it is a commit or runs in autocommit mode, a conflict has an unknown outcome."""
+        """Send a statement. After a conflict on COMMIT or in autocommit mode, report the outcome as unknown."""
         commits = statement == "COMMIT" or not (
             self._connection and self._connection.get_transaction_status()
         )

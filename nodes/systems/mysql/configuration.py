@@ -1,4 +1,4 @@
-"""Parses `my.cnf`, and defines which of its options Acked copies, omits, rejects or sets itself."""
+"""Parses a user's `my.cnf`, and defines which options Acked copies to its test servers, omits, rejects or sets."""
 
 import difflib
 import json
@@ -33,10 +33,10 @@ NO_BINLOG = "no-binlog"
 
 _PERSISTED = "mysqld-auto.cnf"
 _SKIPPED = "\0"
-"""Stands for `skip-log-bin` as a value of `log_bin`. OFF cannot, because the server takes it as a file name."""
+"""The value of `log_bin` that represents `skip-log-bin`. The server would read "OFF" as a file name."""
 
 _OTHER_GROUP = "group."
-"""Acked omits groups that only some servers read, such as [mysqld@replica], and reports them with this prefix."""
+"""The prefix in warnings about an option group that only some servers read, such as [mysqld@replica]."""
 _OTHER_PROGRAMS = r"(mysqld|mariadbd?)[-_](?![0-9]).*|mysqldump"
 
 _LINE = re.compile(
@@ -46,7 +46,7 @@ _LINE = re.compile(
 )
 _PREFIX = "(skip_|disable_|enable_)?"
 
-# With the prefix `loose`, the other server silently ignores these options, so Acked must ignore them too.
+# MariaDB ignores a MySQL-only option that has the prefix `loose`, and vice versa. Acked must do the same.
 _ONLY_MYSQL = ("rpl_semi_sync_master_wait_for_slave_count",)
 _ONLY_MARIADB = ("debug_no_sync",)
 
@@ -74,7 +74,7 @@ _LEFT_OUT = (
     r"|.*connections|(wait|interactive)_timeout|networking|grant_tables|require_secure_transport|offline_mode"
     r"|.*read_only|innodb|innodb_force_recovery|lower_case_table_names|.*encrypt.*|name_resolve"
     r"|gtid_.*|.*expire_logs.*|binlog_space_limit|max_binlog_total_size|server_id.*|report_.*|admin_.*"
-    # options that make the server do something other than serve, or that redirect its logs
+    # options that make the server do something other than serve clients, or that redirect its logs
     r"|daemonize|initialize.*|bootstrap|help|version|verbose|validate_config|upgrade|tc_heuristic_recover|chroot"
     r"|debug(?!_no_sync).*|gdb|log_.*|.*_log|syslog.*|maximum_.*"
     f"|{_OF_PLUGINS}"
@@ -85,7 +85,7 @@ _NOT_OFF = f"(?!({OFF})$).+"
 _NO_REPLICA = Rule(
     names="skip_networking",
     values=ON,
-    effect="lets no replica connect",
+    effect="prevents replicas from connecting",
     advice=SINGLE_NODE_ADVICE,
     replicas=True,
 )
@@ -198,7 +198,7 @@ class Flavor(Struct, frozen=True, kw_only=True):
     """The base URL of the manual."""
     dialect: Dialect
     reconnecting: Mapping[str, str]
-    """The timeouts that must expire before a replica reconnects, with Acked's preset values."""
+    """The names of the timeouts that must expire before a replica reconnects, and Acked's default for each."""
 
 
 def applies_to_version(origin: str, version: str) -> bool:
@@ -217,10 +217,11 @@ def filter_for_version(files: Configuration, version: str) -> Configuration:
 
 
 def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
-    """Return the options that Acked omits from the files and that are missing from the server's `--help` listing.
+    """Return the options in `files` that Acked does not copy and that `listing` (the output of `--help`) lacks.
 
-    These may be invalid. The caller must test them on the server, because it still accepts some removed options.
-    If the files load a plugin that Acked does not load, only likely misspellings of listed names are returned.
+    These options may be invalid. The caller must try them on the server, which also accepts some unlisted options.
+    If `files` load a plugin that Acked does not load, an unlisted option may belong to that plugin. In that case,
+    only likely misspellings of listed options are returned.
     """
     foreign = {PLUGIN_LOAD_ADD, "early_plugin_load"} & files.left_out.keys()
     listed = set(map(flavor.dialect.canonical, re.findall(r"^  (?:-., )?--([\w-]+)", listing, re.MULTILINE)))
@@ -283,8 +284,8 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
     for name, value in found:
         if not re.fullmatch(r"[\w.]{1,128}", name, re.ASCII):
             raise UsageError(f"{file}:1: a setting has an invalid name")
-        # Some variables are not valid as startup options, so the lines are marked as loose. Semi-sync variables
-        # are the exception: they are valid options, and show that the semi-sync plugin is loaded.
+        # Some persisted variables are not valid startup options, so they get the prefix `loose`. Semi-sync
+        # variables do not get it, because Acked loads the semi-sync plugin only for an option that is not `loose`.
         yield ConfigLine(
             _canonical(True, name), " ".join(str(value).split()), f"{file}:1", loose="semi_sync" not in name
         )
@@ -317,7 +318,7 @@ def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
 
 
 def _canonical(renamed: bool, name: str) -> str:
-    """Return an option's canonical name. With `renamed` (MySQL), "slave" becomes "replica" except in semi-sync."""
+    """Return an option's canonical name. For MySQL (`renamed`), "slave" becomes "replica" in most names."""
     name = name.lower().replace("-", "_").removeprefix("loose_")
     return name.replace("slave", "replica") if renamed and "semi_sync" not in name else name
 
@@ -399,13 +400,15 @@ MYSQL = Flavor(
 _PERCONA = Rule(
     names="pxc_.*",
     effect="belongs to Percona XtraDB Cluster, which Acked does not run",
-    advice="The system galera is MariaDB's build, and its verdict would not cover yours",
+    advice="--system galera runs MariaDB, so its verdict would not apply to your server",
 )
 _GALERA_RULES = {
     "percona": _PERCONA,
     "percona-transfer": replace(_PERCONA, names="wsrep_sst_method", values="xtrabackup.*|clone"),
     "transfer": Rule(
-        names="wsrep_sst_method", values="(?!rsync$).+", effect="was not tested: Acked copied nodes by rsync"
+        names="wsrep_sst_method",
+        values="(?!rsync$).+",
+        effect="was not tested: Acked used rsync for state transfers",
     ),
     "no-provider": Rule(
         names="wsrep_provider", values="none", effect="turns Galera off", advice="Use --system mariadb"

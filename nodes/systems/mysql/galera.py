@@ -59,18 +59,18 @@ _PROVIDER_PATH = f"parameters.{PROVIDER_OPTIONS}"
 
 
 class GaleraOptions(ReleaseOptions, frozen=True):
-    """The settings as a scenario gives them."""
+    """The `settings` section of a test scenario."""
 
     isolation: IsolationLevel = "serializable"
 
 
 class GaleraSettings(BaseSettings):
-    """The validated settings of a scenario. `provider` has the user's provider options. Raises SettingError."""
+    """Validated scenario settings. `provider` holds the user's `wsrep_provider_options`. Raises SettingError."""
 
     def __init__(self, config: SystemConfig, options: GaleraOptions) -> None:
         super().__init__(GALERA, config, options, _PRESETS)
         if not is_on(self.parameters.values["wsrep_on"]):
-            why = "is not on, so MariaDB runs without Galera. Name all your files, or use --system mariadb"
+            why = "is not on, so MariaDB runs without Galera. Pass all option files, or use --system mariadb"
             raise self.parameters.refusal("wsrep_on", why)
         mode = Mode.SEMI_SYNC_MEMORY if config.nodes[1:] else Mode.ASYNC
         if config.mode is not mode and not self.files:
@@ -84,7 +84,8 @@ class GaleraSettings(BaseSettings):
         ]
         self.timeouts = tuple(map(self._timeout, _TIMEOUTS))
         self.ports = options.chosen_ports(server=3306, group=4567, ist=4568, sst=4444)
-        # A new view needs only a majority of the previous view, so crashes can shrink any cluster to two members.
+        # Galera's quorum is a majority of the previous membership, not of all nodes. Successive crashes can
+        # therefore shrink a cluster of any size to two members that still accept writes.
         contract = (
             contract_for(mode, config.nodes)
             .with_copies(quorum_shrinks=True, kill_destroys_replica_copy=True)
@@ -92,7 +93,8 @@ class GaleraSettings(BaseSettings):
             .with_reads(
                 stale_reads=True,
                 replicas_show_pending_writes=True,
-                isolation="read-committed",  # locks are local, and two nodes accept writes while clients move
+                # Locks are local to a node, and two nodes accept writes while the clients move to a new writer.
+                isolation="read-committed",
             )
         )
         self.contract = replace(
@@ -103,7 +105,7 @@ class GaleraSettings(BaseSettings):
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a node reports in `shown`. Only the user's provider options appear."""
+        """Describe a node's settings from its variables, `shown`. Omit provider options the user did not set."""
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
         return [*self.parameters.describe(own), ServerSetting("version", shown["version"], "the server")]
 
@@ -144,7 +146,7 @@ class GaleraSettings(BaseSettings):
         if _PROVIDER_PATH not in fix:
             return found
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
-        # The user must edit the existing line. A new line would also discard the options that Acked has omitted.
+        # The user must edit the existing line. A replacement line would lack the options that Acked did not copy.
         steps = (
             ("On every node, run in SQL:", f"SET GLOBAL {PROVIDER_OPTIONS} = '{off}';"),
             (f"On every node, delete these from {PROVIDER_OPTIONS} in the option files:", *self._no_quorum),
@@ -183,8 +185,8 @@ _RESTART_S = 5
 class GaleraServer(MariaDBPrograms[GaleraSettings]):
     """The Galera server of one node. Like MariaDB's service unit, this class restarts the server after an abort.
 
-    An idle marker process runs next to the server. A fault that kills the node also kills the marker, and the
-    server is then not restarted.
+    An idle marker process runs next to the server, to distinguish an abort from an injected fault. A fault that
+    kills the node also kills the marker, and the server is then not restarted.
     """
 
     position: int | None = None
@@ -193,7 +195,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
     """Whether the current or next start bootstraps a new cluster."""
 
     _client = GaleraClient
-    _no_files = "--defaults-file=/dev/null"  # the script of a state transfer would ignore --no-defaults
+    _no_files = "--defaults-file=/dev/null"  # the state transfer script would ignore --no-defaults
     # Unlike the base class, set no init_command: the driver follows it with a COMMIT, which needs a quorum.
     _operator: Mapping[str, str] = {"user": "operator"}
     _unit: asyncio.Task[None] | None = None
@@ -235,7 +237,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._unit = asyncio.create_task(self._keep_running())
 
     async def leave(self, position: int) -> None:
-        """Stop the server and make it forget the cluster. If it is ahead of `position`, force a full resync."""
+        """Stop the server and delete its saved membership. If it is ahead of `position`, force a full resync."""
         await self.close()
         if self._marker.returncode is None:
             if self._process:  # while it waits for a quorum, a server ignores SIGTERM
@@ -273,9 +275,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             await asyncio.sleep(_POLL_S)
             with contextlib.suppress(NodeError):
                 if self._marker.returncode is None:
-                    await self.account.run(
-                        "sleep", str(_RESTART_S)
-                    )  # on the machine, so that a pause delays it
+                    # Sleep on the machine, so that pausing the machine also delays the restart.
+                    await self.account.run("sleep", str(_RESTART_S))
 
     async def _serve(self) -> int:
         await self.account.write("bash-env", _OWN_SYNC)
@@ -290,7 +291,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._process, self._has_answered = process, False
         if self._marker.returncode is not None:
             await process.stop(grace_s=0)
-        while process.returncode is None:  # noqa: ASYNC110 - after `wait`, a crash would count as expected
+        # Poll instead of calling `process.wait`, which would make Acked treat a crash as an expected exit.
+        while process.returncode is None:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         return process.returncode
 
@@ -351,7 +353,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
         self._formed = True
 
     async def status(self, node: str) -> NodeStatus:
-        """Return a node's status. If this node is ready and the writer has left the quorum, make it the writer."""
+        """Return a node's status. A ready node becomes the writer if the current writer has left the quorum."""
         server = self._servers[node]
         try:
             shown = await server.ask()
@@ -373,7 +375,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             )
         listed = shown["incoming_addresses"].split(",")
         view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
-        # In a split brain, this node and the writer each exclude the other. The writer then does not change.
+        # In a split brain, this node and the writer are missing from each other's views. Keep the current writer.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)

@@ -1,8 +1,8 @@
 """The settings with which MySQL and MariaDB can lose writes (risks), and the steps that fix them on live servers.
 
-Semi-sync has a source side for the primary and a replica side for the replicas. A replica with the source side
-enabled waits for replicas of its own after each transaction that it logs. If that wait has no timeout, the replica
-stops applying transactions permanently.
+Semi-sync has two sides that are enabled separately: the source side, for the primary, and the replica side. If a
+replica also has the source side enabled, it waits for replicas of its own after each transaction that it logs.
+If that wait has no timeout, the replica never applies another transaction.
 """
 
 from collections.abc import Iterator, Mapping
@@ -103,11 +103,9 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
     sides = (f"{settings.source}_enabled", f"{settings.replica}_enabled")
     gave_up = "Timeout waiting for reply of binlog"
     if off := next((name for name in sides if not is_on(values[name])), None):
-        effect = (
-            "Semi-sync is off on this side, or its plugin is not loaded. So no replica confirms a commit."
-        )
-        # An option can be "ON" in the file but off on the server, if it is `loose` and its plugin is missing.
-        # The fix then uses 1. If it repeated "ON", Acked would see no change and assume that it is still off.
+        effect = "This option is off, or its plugin is not loaded, so commits do not wait for a replica."
+        # A `loose` option whose plugin is missing can be "ON" in the file, yet off on the server. The fix then
+        # sets it to 1. Another "ON" would equal the file's value, so Acked would still treat the option as off.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
@@ -152,12 +150,12 @@ def _relay_log_risks(settings: BinlogSettings) -> Iterator[Risk]:
         return
     if settings.flavor is not MYSQL:
         yield Risk(
-            effect="A replica that uses GTIDs deletes its relay log when it restarts, even unapplied events.",
+            effect="A replica that uses GTIDs deletes its relay log on restart, including unapplied events.",
             fault_scenarios=restarts,
             source="https://github.com/mariadb-corporation/mariadb-docs/pull/844",
         )
     elif is_on(settings.parameters.values[name := "relay_log_recovery"]):
-        effect = "A replica discards its relay log when it restarts, even unapplied events."
+        effect = "A replica discards its relay log on restart, including unapplied events."
         yield _risk(settings, name, "replica", effect, *restarts, safe_value=0)
 
 
@@ -195,7 +193,7 @@ _AFTERWARDS = {
     ),
     **dict.fromkeys(
         ("replica_skip_errors", "slave_skip_errors", "replica_exec_mode", "slave_exec_mode"),
-        "A replica stops at a change that it cannot apply. Clone a replica again if it has skipped any.",
+        "A replica stops at a change that it cannot apply. Rebuild any replica that has skipped changes.",
     ),
     "sync_relay_log": "A replica flushes each event, and may lag more.",
     "relay_log_recovery": "A replica with a damaged relay log stops until the log is repaired.",
@@ -214,7 +212,7 @@ _MARIADB_DEADLOCK = (
 
 
 def procedure(settings: BaseSettings, fix: Fix) -> Procedure:
-    """Implement `ConfigurableSystem.procedure`."""
+    """Return the steps that apply `fix`, a set of safer settings, to running servers."""
     values = parameters_of(fix)
     shared = {name: value for name, value in values.items() if not name.startswith("rpl_semi_sync_")}
     by_role, restarts = shared != values, values.keys() & _NEED_RESTART

@@ -32,7 +32,7 @@ SettingsT = TypeVar("SettingsT", bound=BaseSettings)
 
 
 class BaseServer(abc.ABC, Generic[SettingsT]):
-    """The programs, accounts and options of one node, with or without Galera. Its data directory is `data`."""
+    """The MySQL or MariaDB server of one node, with or without Galera. Its data directory is named `data`."""
 
     user: str
     programs: tuple[str, ...]
@@ -83,8 +83,8 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
 
     async def _check_options(self, files: Configuration, version: str) -> None:
-        """Raise NodeError if the server rejects an option. For options that Acked omits, check only the name."""
-        # Without these directories, MariaDB would open the host's own data.
+        """Raise NodeError if the server rejects an option. Options that Acked omits are checked by name only."""
+        # Without an explicit --datadir, MariaDB would open the host's own data directory.
         server, directories = self.programs[0], self._directories("")
         await self._run(server, *directories, *self._parameters(), *self.dry_run)
         listing = await self._run(server, *directories, "--help", "--verbose")
@@ -115,7 +115,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
             self._settings.build.current(self.machine, self.programs[0]),
             *(self._no_files, *self._directories(directory), *self._parameters()),
             f"--server-id={self._settings.contract.nodes.index(self.machine.name) + 1}",
-            "--socket=",  # no socket, because after a crash its lock file may contain a reused process ID
+            "--socket=",  # after a crash, a socket's lock file could name a reused PID and block startup
         )
 
     async def _run(self, program: str, *options: str, stdin: str = "") -> str:
@@ -123,7 +123,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return await self.account.run(path, "--no-defaults", *options, stdin=stdin)
 
     def _directories(self, data: str) -> tuple[str, str]:
-        # Local machines share /tmp and use the same PIDs, so the names of temporary tables would collide there.
+        # Nodes on one host share /tmp and have identical PIDs, so their temporary tables would collide in /tmp.
         return f"--datadir={self.account.home}/{data}", f"--tmpdir={self.account.home}"
 
     def _parameters(self) -> list[str]:
@@ -171,7 +171,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
         await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, "SET GLOBAL read_only = 0")
 
     async def demote(self, successor: Machine) -> int:
-        """Make the server read-only and return its position. This waits a limited time for running commits."""
+        """Make the server read-only, and return its log position. Waits a limited time for commits in progress."""
         await self.execute(f"SET SESSION lock_wait_timeout = {WAIT_S // 3:.0f}, GLOBAL read_only = 1")
         return await self._logged()
 

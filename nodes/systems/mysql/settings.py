@@ -49,7 +49,7 @@ _MODELS = {
 
 
 class BinlogOptions(ReleaseOptions, frozen=True):
-    """The settings as a scenario gives them."""
+    """The `settings` section of a test scenario."""
 
     failover: FailoverKind = "manual"
     failover_after_s: FailoverAfter = FAILOVER_AFTER_S
@@ -57,7 +57,7 @@ class BinlogOptions(ReleaseOptions, frozen=True):
 
 
 class BaseSettings(SqlSettings):
-    """The options of a server, for any type of replication. The `presets` apply if the user gave no files."""
+    """The options of a server, for any type of replication. `presets` apply if the user gave no option files."""
 
     def __init__(
         self, flavor: Flavor, config: SystemConfig, options: ReleaseOptions, presets: Mapping[str, str]
@@ -83,7 +83,7 @@ class BaseSettings(SqlSettings):
 
 
 class BinlogSettings(BaseSettings):
-    """The validated settings of a scenario. Raises SettingError if the parameters contradict the mode.
+    """A scenario's validated settings. Raises SettingError if the server options contradict the replication mode.
 
     `source` and `replica` are the prefixes of the semi-sync options for the primary and for a replica.
     """
@@ -133,11 +133,11 @@ class BinlogSettings(BaseSettings):
         )
 
     def of_source(self, name: str) -> str:
-        """Return the full name of a semi-sync option of the primary. `{}` becomes "replica" or "slave"."""
+        """Return the full name of a source-side semi-sync option. In `name`, `{}` means "replica" or "slave"."""
         return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Return the settings that a primary reports in `shown`. Semi-sync is off if its plugin is not loaded."""
+        """Describe a primary's settings from its variables, `shown`. Missing semi-sync variables count as off."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
         found = [
             replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
@@ -162,7 +162,7 @@ class BinlogSettings(BaseSettings):
         if self.semi_sync and is_on(self.parameters.values[self.of_source("wait_no_{}")]):
             yield (
                 f"{self.parameters.cite(f'{self.source}_enabled')} belongs on the primary only, and Acked "
-                "turned it off on the replicas. With it, a replica that logs its updates stops applying until "
+                "turned it off on the replicas. If it is on, a replica that logs its updates stalls until "
                 f"{self.of_source('timeout')} has passed."
             )
         yield from super()._warnings()
@@ -178,8 +178,9 @@ class BinlogSettings(BaseSettings):
         """Return the option prefix for the source or replica side of semi-sync, and load its plugin if necessary.
 
         MySQL has one plugin for the old names (master, slave) and one for the new names, and cannot load both.
-        Users often load it with INSTALL PLUGIN, which no file shows. A server rejects the options of a missing
-        plugin unless they are `loose`, so any other semi-sync option shows which plugin the user has installed.
+        Users often load a plugin with INSTALL PLUGIN, which leaves no trace in the option files. However, a
+        semi-sync option without the prefix `loose` proves that its plugin is installed, because the user's server
+        would otherwise reject the option.
         """
         lines, words = self.parameters.lines, (word, old_word) if self.flavor is MYSQL else ()
         loaded = " ".join(str(line.value) for line in lines if line.name.startswith("plugin_load"))
@@ -207,7 +208,7 @@ def _has_binlog(flavor: Flavor, config: SystemConfig) -> bool:
 
 
 def _presets(flavor: Flavor, mode: Mode) -> dict[str, str]:
-    """Return durable settings for a mode. The servers' own defaults are weaker."""
+    """Return Acked's default options for a replication mode. They are more durable than the servers' defaults."""
     source, waits = f"rpl_semi_sync_{flavor.source}", str(int(mode is not Mode.ASYNC))
     return {
         f"{source}_enabled": waits,

@@ -1,7 +1,7 @@
 """The systems `mysql` and `mariadb`: one primary, and replicas that read its binary log.
 
 In MySQL, a node's position is the number of GTIDs that it has. A new or diverged node starts empty and replays
-the primary's whole binary log. This needs no other program, and works while commits are waiting for a replica.
+the primary's whole binary log. Unlike a backup, this needs no extra tool, and works while commits are blocked.
 
 In MariaDB, a node's position is the sequence number of its last GTID, and a node is cloned from a dump.
 """
@@ -125,7 +125,7 @@ class MySQLServer(BinlogServer):
     dry_run = ("--validate-config", "--log-error-verbosity=1")
 
     async def clone(self, primary: Machine) -> None:
-        await self.account.run("rm", "-rf", "data")  # the disk has no room for two directories
+        await self.account.run("rm", "-rf", "data")  # the disk has no room for two data directories
         await self._unpack_empty()
         await self.account.replace_data("new")
 
@@ -155,7 +155,7 @@ class MySQLServer(BinlogServer):
 
 
 class MySQLSystem(BinlogSystem[MySQLServer]):
-    """MySQL 8.0.30 or newer. A primary, and replicas that follow it by GTID."""
+    """MySQL 8.0.30 or newer, with a primary and replicas that use GTID replication."""
 
     name = "mysql"
     read_config = MYSQL.dialect.read
@@ -240,7 +240,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
 
 
 class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
-    """MariaDB 10.11. A primary, and replicas that follow it by GTID."""
+    """MariaDB 10.11, with a primary and replicas that use GTID replication."""
 
     name = "mariadb"
     operations = _MARIADB_OPERATIONS

@@ -3,9 +3,9 @@
 Each statement is sent once, in autocommit mode unless `begin` was called. It has definitely failed if there was no
 connection, or if the server rolled it back. After any other error the outcome is unknown.
 
-The client calls libpq directly instead of using psycopg's cursors. On a client timeout, a cursor cancels the
-statement on the server. That would end a commit's wait for its standby, and so change the behavior under test.
-Cursors also need several times as much CPU time.
+The client calls libpq directly instead of using psycopg's cursors. When the client times out, a cursor cancels
+the statement on the server. A commit would then stop waiting for its standby, which changes the behavior under
+test. Cursors also need several times as much CPU time.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from nodes.systems.sql.connections import Conflict, Rows
 
 
 class PostgresConnection:
-    """Runs one statement at a time. If a statement ends without the server's answer, call `close`."""
+    """Runs one statement at a time. If `execute` is interrupted before the server answers, call `close`."""
 
     def __init__(self, opened: psycopg.AsyncConnection[Any]) -> None:
         self._opened, self._libpq = opened, opened.pgconn
@@ -61,10 +61,10 @@ class PostgresConnection:
             values = types.dump_sequence(arguments, [PyFormat.AUTO] * len(arguments))
             self._libpq.send_query_params(encoded, values, types.types, types.formats)
         else:
-            self._libpq.send_query(encoded)  # only this form takes several statements
+            self._libpq.send_query(encoded)  # unlike send_query_params, this accepts several statements
 
     async def _collect(self, results: list[PGresult]) -> None:
-        """Append results until the server is ready for the next statement. Only then is a commit certain."""
+        """Collect results until the server is ready for another statement. Until then, a commit may still fail."""
         while True:
             while self._libpq.is_busy():
                 await _wait_for_input(self._libpq.socket)
@@ -136,9 +136,9 @@ _ROLLED_BACK = (
 class PostgresClient:
     """A client of the server at `conninfo`, a libpq connection string. `node` is recorded in each reply.
 
-    PostgreSQL warns if a commit stopped waiting for its standby. Such a reply is marked as degraded, unless
-    `ignore_warnings` is set. With `cancel_after_s`, the client cancels a slow statement and waits for the answer,
-    as JDBC's query timeout does. `table` is inserted into statements unescaped, so it must be trusted.
+    PostgreSQL sends a warning if a commit stopped waiting for its standby. The reply is then marked as degraded
+    (under-replicated), unless `ignore_warnings` is set. With `cancel_after_s`, the client cancels a slow statement
+    and waits for the answer, as JDBC's query timeout does. `table` is not escaped, so it must be trusted.
     """
 
     def __init__(
@@ -188,7 +188,7 @@ class PostgresClient:
         return Reply(node=self._node, degraded=self._warned and not self._ignore_warnings)
 
     async def execute(self, statement: str, *arguments: Any) -> Rows:
-        """Send a statement and return its rows. Any error but a `Conflict` ends the connection."""
+        """Send a statement and return its rows. Any error other than a `Conflict` closes the connection."""
         connection = self._connection or await self._connect()
         self._warned = False
         try:

@@ -1,4 +1,7 @@
-"""Parses `postgresql.conf`, and defines which parameters Acked copies and which ones can lose writes (risks)."""
+"""Parses a user's `postgresql.conf`, and defines which parameters Acked copies to its test servers.
+
+This module also lists the risks, which are the settings and actions that can lose acknowledged writes.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -56,7 +59,7 @@ _RULES = {
     "no-network": Rule(
         names="listen_addresses",
         values="",
-        effect="lets no standby connect",
+        effect="prevents standbys from connecting",
         advice=SINGLE_NODE_ADVICE,
         replicas=True,
     ),
@@ -120,7 +123,7 @@ DIALECT = Dialect(
         r"|idle_session_timeout"
     ),
     needed={
-        # Small enough for a machine's disk of 256 MB.
+        # These sizes fit on a test machine's 256 MB disk.
         "shared_buffers": "32MB",
         "min_wal_size": "4MB",
         "max_wal_size": "32MB",
@@ -169,7 +172,7 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         effect = "A commit does not wait for any standby, even if standbys are named."
         yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, fix=flushed, source=source)
     if level == "remote_write":
-        effect = "A standby confirms a commit before it has flushed it."
+        effect = "A standby confirms a commit before flushing it."
         scenarios = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
         yield Risk(setting=LEVEL, effect=effect, fault_scenarios=scenarios, fix=flushed, source=source)
     if is_on(values["data_sync_retry"]):

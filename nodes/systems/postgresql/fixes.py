@@ -29,7 +29,7 @@ _AFTERWARDS = {
 
 
 def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
-    """Implement `ConfigurableSystem.procedure` with lines for `postgresql.conf`."""
+    """Return the steps that apply `fix` by adding lines to `postgresql.conf`."""
     values = parameters_of(fix)
     checks = list(_check_standbys(settings, values, any_standby=NAMES in values))
     append = "On every node, append this file to postgresql.conf."
@@ -50,7 +50,7 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
 
 
 def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
-    """Return steps that change Patroni's dynamic configuration. `chooses` means that synchronous mode is on."""
+    """Return the steps that apply `fix` through Patroni. `chooses` is True if its `synchronous_mode` is on."""
     values = parameters_of(fix)
     own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own

@@ -1,10 +1,10 @@
 """The wire format and exactly-once delivery between the harness and its agent on a remote host.
 
-A frame consists of two lengths, a JSON object and raw bytes. Any `bytes` values of the object go in the raw part.
+A frame consists of a header, a JSON object and raw bytes. The header holds the lengths of the other two parts.
+JSON cannot represent `bytes` values, so they are moved from the object to the raw part.
 
 Each side numbers its messages and keeps them until the other side acknowledges them. After a reconnect, it resends
-the unacknowledged messages. Every message therefore arrives once and in order, unless one side crashes. This
-module does no I/O.
+the unacknowledged messages. Every message therefore arrives once and in order, unless one side crashes.
 """
 
 import io
@@ -58,7 +58,7 @@ class FrameDecoder:
 
 
 class ReliableStream:
-    """One side of the conversation. `received` counts the messages from the other side."""
+    """One end of the message stream. `received` counts the messages that have arrived from the other end."""
 
     def __init__(self) -> None:
         self.received = 0
@@ -67,7 +67,7 @@ class ReliableStream:
         self._kept: deque[tuple[int, bytes]] = deque()
 
     def post(self, message: Frame) -> bytes:
-        """Queue a message, and return the bytes to send if a connection exists; raises FrameError."""
+        """Keep a message for resending, and return its encoded frame for the caller to send. Raises FrameError."""
         data = encode({"received": self.received, "number": self._sent + 1, "message": message})
         self._sent += 1
         self._acknowledged = self.received
@@ -91,7 +91,7 @@ class ReliableStream:
         return message
 
     def acknowledgement(self) -> bytes:
-        """Return an acknowledgment if many messages are unacknowledged, and otherwise no bytes."""
+        """Return an acknowledgement frame if many received messages are unacknowledged, and b"" otherwise."""
         if self.received - self._acknowledged < _ACKNOWLEDGE_EVERY:
             return b""
         self._acknowledged = self.received

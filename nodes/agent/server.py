@@ -3,7 +3,7 @@
 The agent listens on a Unix socket, and the module `attach` connects each SSH channel to that socket. The agent
 serves a single harness, which it recognizes by a token. If that harness is disconnected for too long, the agent
 cleans up the host and exits. If the agent is killed, its parent process cleans up. If both are killed, a separate
-watchdog process does.
+watchdog process cleans up.
 
 A request is {"id", "call", "args", "kwargs"}. `call` is the dotted path of a coroutine of `HostService`. The reply
 is {"id", "result"} or {"id", "error", "text"}, where `error` names a class of `harness.errors`.
@@ -35,7 +35,11 @@ _FIRST_CONNECTION_S = 60.0
 
 
 class AgentServer:
-    """Serves one run. `leftovers` lists what the initial cleanup could not remove, or is None if none was run."""
+    """Serves one run.
+
+    `leftovers` lists what could not be removed when the host was cleaned at startup. It is None if that cleanup
+    was skipped.
+    """
 
     def __init__(self, directory: Path, leftovers: tuple[str, ...] | None) -> None:
         self._directory = directory
@@ -66,7 +70,9 @@ class AgentServer:
             while True:
                 await asyncio.sleep(LEASE_S / 4)
                 await self._service.firewall.renew()
-        except AckedError as error:  # the firewall rules will expire, which would silently end a partition
+        except (
+            AckedError
+        ) as error:  # without renewal, the firewall rules expire and partitions heal unnoticed
             self._shut_down(str(error))
 
     async def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -81,7 +87,7 @@ class AgentServer:
                 self._start_alarm()
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Read the management addresses from `attach`, then the harness's hello message, and then requests."""
+        """Read the addresses that the SSH connection uses, then the harness's hello message, and then requests."""
         paths = [ManagementPath(*path) for path in json.loads(await reader.readline())]
         decoder, greeted = FrameDecoder(), False
         while chunk := await reader.read(READ_BYTES):
@@ -98,11 +104,10 @@ class AgentServer:
                 writer.write(self._stream.acknowledgement())
 
     async def _greet(self, hello: Frame, paths: list[ManagementPath], writer: asyncio.StreamWriter) -> bool:
-        """Answer a hello, and return whether the harness is accepted. If it is, resend the messages it missed."""
+        """Answer a hello message, and return whether the harness that sent it is accepted."""
         if hello.get("evict"):
-            if (
-                self._token is None and self._leftovers is not None
-            ):  # no run has used the host since its cleanup
+            # If no run has used the host since it was cleaned, report what that cleanup could not remove.
+            if self._token is None and self._leftovers is not None:
                 writer.write(encode({"left": self._leftovers}))
             self._shut_down("evicted")
             return False
@@ -162,7 +167,7 @@ def serve(code: str, directory: Path) -> None:
     leftovers = None
     if (directory / OUTAGE_MARKER).exists():
         (directory / OUTAGE_MARKER).unlink()
-        clock.restore(directory)  # all other faults ended with the power
+        clock.restore(directory)  # of all faults, only a changed clock survives a power cut
     else:
         leftovers = clean(directory)
     watchdog = _start_second_watchdog(code, directory)
@@ -171,14 +176,16 @@ def serve(code: str, directory: Path) -> None:
         os.close(lock)
         kernel.die_with_parent()
         os.setpgid(0, 0)
-        if os.geteuid() == 0:  # private mounts disappear with the agent
+        if os.geteuid() == 0:  # use a private mount namespace, so that mounts disappear when the agent exits
             kernel.unshare(kernel.CLONE_NEWNS)
             kernel.mount("none", "/", "none", flags=kernel.MS_REC | kernel.MS_PRIVATE)
         asyncio.run(AgentServer(directory, leftovers).run())
         os._exit(0)
     with suppress(ChildProcessError):
         os.waitpid(agent, 0)
-    with suppress(ProcessLookupError):  # programs that the agent started would go on changing the host
+    with suppress(
+        ProcessLookupError
+    ):  # kill the agent's children, which could otherwise keep changing the host
         os.killpg(agent, signal.SIGKILL)
     heal(directory)
     watchdog.kill()
@@ -189,7 +196,7 @@ def _start_second_watchdog(code: str, directory: Path) -> subprocess.Popen[bytes
     """Start a process that cleans up the host as soon as this process releases its lock.
 
     The watchdog has its own session and systemd scope, so that one signal cannot kill it along with this process.
-    It waits in flock(1), which uses so little memory that the OOM killer will not choose it.
+    It waits by running flock(1), which uses so little memory that the OOM killer will not choose it.
     """
     systemd = os.geteuid() == 0 and Path("/run/systemd/system").is_dir()
     scope = ["systemd-run", "--scope", "--quiet", "--collect"] if systemd else []

@@ -24,7 +24,8 @@ _TRIAL_S = 0.02
 class MachineService:
     """The processes, files, disk and power of a machine. See `Hardware` for the arguments.
 
-    `emit` receives the events of `nodes.agent.linux.processes`, and {"event": "lost", "text"} if PID 1 crashes.
+    `emit` is called with an event for each chunk of process output and for each exit. If the machine's PID 1
+    crashes, the event is {"event": "lost", "text"}.
     """
 
     def __init__(
@@ -49,7 +50,7 @@ class MachineService:
         self._trial: TrialFlush | None = None
 
     def root(self) -> Path:
-        """Return the host's path of the machine's root directory; raises NodeError without power."""
+        """Return the path on the host of the machine's root directory. Raises NodeError if the machine is off."""
         return self.hardware.powered_boot().root
 
     async def powered(self) -> bool:
@@ -69,7 +70,7 @@ class MachineService:
         return await asyncio.to_thread(self.disk.identity)
 
     async def stall_flushes(self) -> str | None:
-        """Call `StallingDisk.stall`. Return None if the machine is off."""
+        """Stall all flushes, and return a note about other I/O that is stalled too. Return None on failure."""
         return await asyncio.to_thread(self._stalling_disk.stall) if self.hardware.boot else None
 
     async def flush_completes(self) -> bool:
@@ -96,7 +97,7 @@ class MachineService:
         return self.disk
 
     async def rot(self, bits: int, seed: int) -> int:
-        """Flip bits of durable data, and return how many flips are visible to readers."""
+        """Flip bits of durable data, and return how many of the flipped bits can be seen by reading the files."""
 
         def flip() -> int:
             with self.disk.raw() as blocks:
@@ -112,7 +113,7 @@ class MachineService:
 
 
 def missing_capabilities(why_no_ext4: str | None) -> dict[str, str]:
-    """Return the capabilities that a machine lacks because of its disk or its user, with the reasons."""
+    """Return the capabilities that are unavailable without ext4 or root privileges, each with the reason."""
     reasons: dict[str, str | None] = dict.fromkeys(("PowerControl", "RottingDisk", "SealedDisk"), why_no_ext4)
     reasons["UserDirectories"] = files.why_not()
     return {capability: why for capability, why in reasons.items() if why}

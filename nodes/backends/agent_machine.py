@@ -102,7 +102,7 @@ class AgentMachine:
             raise NodeError(
                 f"{self.name}: cannot create a directory for the user {user}: {last_line(done.stderr)}"
             )
-        # Flush only if the directory is new, because a flush can also make the server's own changes durable.
+        # Flush only if the directory is new. A needless flush could make the server's unflushed changes durable.
         if done.stdout:
             await self.flush(files.MOUNT_POINT)
         return f"{files.MOUNT_POINT}/{user}"
@@ -182,7 +182,7 @@ class AgentMachine:
     async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:
         """End all flush stalls, and prevent new ones, during an action that a stall would block.
 
-        Set `outage` if the action cuts the power. The stalled flushes then stay blocked, so that none succeeds.
+        Set `outage` if the action cuts the power. Flushes that are already stalled then never complete.
         """
         self._disk_users += 1
         try:
@@ -202,7 +202,7 @@ _FILES_AT_ONCE = 8
 async def download(files: MachineFiles, remote: str, local: Path, *, limit_mb: int) -> None:
     """Copy a file or a directory from a machine, skipping links, sockets, pipes and devices.
 
-    The machine is not trusted. Nothing is written outside `local`, and a failed copy leaves no partial file. The
+    The machine is not trusted, so nothing is written outside `local`. A failed copy leaves no partial file. The
     copies belong to the current user, with mode 0644 if the original was world-readable and 0600 otherwise.
 
     Raises DirectoryError if `local` cannot be written, and NodeError if `remote` cannot be read or exceeds

@@ -1,7 +1,7 @@
 """The backend `external`, for servers that Acked can neither start nor log in to, such as a managed database.
 
-The system's settings specify how to connect. The only available fault is a command that the user provides
-(`faults.operator`).
+The user's settings specify how to connect to the servers. The only way to inject a fault is to run a command that
+the user provides (see `faults.operator`).
 """
 
 from collections.abc import Collection, Mapping

@@ -1,10 +1,8 @@
 """Models network links and their faults, for the simulator and for the packet relay of local machines.
 
-A link carries packets in one direction, each with a random latency. A partition (`cut`) drops packets. A clog
-queues packets and delivers them when it is healed. `PacketFaults` delay, drop, duplicate, reorder and throttle
-packets. Each fault is identified by a key, so that faults can overlap and be healed independently.
-
-`KeyedSwitch` tracks overlapping partitions for the backends that implement them with a firewall.
+A link carries packets in one direction, and gives each packet a random latency. A partition drops packets. A clog
+queues packets until the clog is healed. `PacketFaults` describes how packets are delayed, dropped, duplicated,
+reordered and throttled. Each fault has a key, so that overlapping faults can be healed independently.
 """
 
 import asyncio
@@ -26,7 +24,7 @@ MS = 1_000_000
 
 BASE_NS = 100 * US
 SPREAD_NS = 100 * US
-"""A simulated packet's latency is BASE_NS plus an exponentially distributed time with this mean."""
+"""The mean of the exponentially distributed time that is added to BASE_NS to give a packet's latency."""
 
 HELD_BACK_NS = 5 * MS
 """The largest extra delay of a reordered packet."""
@@ -65,7 +63,10 @@ class PacketLink:
         self._faults = combine(self.shapes.values()) if self.shapes else None
 
     def arrivals(self, now_ns: int, size_bytes: int, *, probe: bool = False) -> tuple[int, ...]:
-        """Return the arrival time of each copy of a packet. The caller must apply partitions and clogs."""
+        """Return a packet's arrival times: none if it is lost, and two if it is duplicated.
+
+        This ignores partitions and clogs, which the caller must apply.
+        """
         flight_ns = self._base_ns - int(_log(1 - self._random()) * self._spread_ns)
         faults = self._faults
         if faults is None:
@@ -199,7 +200,7 @@ class KeyedSwitch(ABC):
 
 
 def combine(faults: Collection[PacketFaults]) -> PacketFaults:
-    """Combine the faults on one link: delays add up, probabilities are independent, and the lowest rate wins."""
+    """Combine a link's faults. Delays add up, probabilities are independent, and the lowest rate applies."""
     return PacketFaults(
         delay_ns=sum(each.delay_ns for each in faults),
         jitter_ns=sum(each.jitter_ns for each in faults),

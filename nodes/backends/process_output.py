@@ -1,4 +1,4 @@
-"""Handles the output and the exits of supervised processes in the harness.
+"""Handles the output and the exits of the processes that the harness has started on a machine.
 
 A machine sends an event for each chunk of output and for each exit. This module writes the output to logs of
 limited size, passes complete lines to listeners, and reports unexpected exits with their likely cause.
@@ -25,10 +25,10 @@ LONGEST_LINE_BYTES = 1 << 20
 
 _WARN_AT = 0.8
 _TAIL_BYTES = 1 << 15
-"""How much recent output is kept. Some servers print a long list of options after an error message."""
+"""How much recent output is searched for an exit reason. An error message may be followed by a long usage text."""
 _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
-"""When a process resumes printing after this long, its earlier output is no longer a candidate exit reason."""
+"""If a process prints again after a silence this long, its earlier output is not searched for an exit reason."""
 
 _REASONS = (
     re.compile(
@@ -63,7 +63,7 @@ class LineBuffer:
         return block, lines
 
     def rest(self) -> bytes:
-        """Return the unfinished last line. Do not pass it to listeners, which would parse it as if complete."""
+        """Return the unfinished last line. Do not pass it to listeners, which expect complete lines."""
         rest, self._held = self._held, b""
         return rest
 
@@ -71,7 +71,8 @@ class LineBuffer:
 class LogStream:
     """One output stream of a process, appended to the descriptor `log`.
 
-    `recorder` and `on_line` receive each complete line. A recorder stores the lines itself, so the log omits them.
+    `recorder` and `on_line` receive each complete line. If there is a `recorder`, it is responsible for storing
+    those lines, and they are not written to the log.
     """
 
     def __init__(
@@ -129,7 +130,7 @@ class LogStream:
             if size + len(block) > limit:
                 os.write(self._log, f"\n{LOG_CUT}: it has reached {limit_text}\n".encode())
                 self._close()
-                self._warn(f"the log ends at {limit_text}")
+                self._warn(f"the log is truncated at {limit_text}")
                 return
             if size < _WARN_AT * limit <= size + len(block):
                 self._warn(f"the log has reached {_WARN_AT:.0%} of {limit_text}")
@@ -137,7 +138,7 @@ class LogStream:
                 block = block[os.write(self._log, block) :]
         except OSError as error:
             self._close()
-            self._warn("the log ends here", exception=error)
+            self._warn("the log cannot be written, so further output is discarded", exception=error)
 
     def _warn(self, text: str, **context: object) -> None:
         asyncio.get_running_loop().call_exception_handler({"message": f"{self._path}: {text}", **context})
@@ -178,7 +179,7 @@ class ProcessHandle:
         self.number = number
         self.streams = streams
         self.watchers = 0
-        """How many callers have waited for or requested the exit. If any has, the exit is not unexpected."""
+        """How many callers have waited for or requested the exit. If this is nonzero, the exit is expected."""
         self._supervisor = supervisor
         self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 

@@ -21,21 +21,21 @@ class Cable(Protocol):
     """Connects a machine to the cluster's network."""
 
     async def plug(self, boot: Boot) -> None:
-        """Connect a machine that has just started."""
+        """Connect a machine that has just booted."""
 
     async def pull(self) -> None:
-        """Drop all traffic from now on. Idempotent, and allowed before `plug`."""
+        """Drop all traffic from now on. This may be called more than once, and before `plug`."""
 
     async def remove(self) -> None:
-        """Permanently block the connections that the previous boot left in the kernel. Idempotent."""
+        """Permanently block the connections that the machine left open when it was switched off. Idempotent."""
 
 
 class Hardware:
     """A machine that can be switched on and off. It starts off, with an unformatted disk.
 
-    Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `namespaces` are further
-    options of unshare(1), and `mounts` are further shell commands for each boot. If PID 1 exits unexpectedly, the
-    machine counts as off, and `on_loss` receives the last line that PID 1 printed.
+    Every machine has its own mounts, IPC objects, process ids, /proc and /dev/shm. `namespaces` lists additional
+    options for unshare(1), and `mounts` lists shell commands to run at each boot. If the machine's PID 1 exits
+    unexpectedly, the machine counts as off, and `on_loss` is called with the last line that PID 1 printed.
 
     Changes of state run one at a time, and finish even if the caller is cancelled. Only an error can leave the
     machine partly started, and both `switch_off` and `switch_on` recover from that state.
@@ -66,7 +66,7 @@ class Hardware:
 
     @property
     def boot(self) -> Boot | None:
-        """The current boot, or None if the machine is off."""
+        """A handle to the running machine, valid until it is switched off. None if the machine is off."""
         return self._boot if self._on and self._boot is not None and self._boot.running else None
 
     def powered_boot(self) -> Boot:
@@ -93,11 +93,10 @@ class Hardware:
         await self._change(self._switch_on)
 
     async def switch_off(self) -> None:
-        """Cut the power, unless the machine is off, and wait until the kernel has released everything.
+        """Cut the power if the machine is on, and wait until the kernel has released the machine's resources.
 
-        The order matters. All processes are paused, the disk drops unflushed data, the network is disconnected,
-        and then the processes are killed. If the network were disconnected first, the processes would have time to
-        flush everything that they had received.
+        The network is disconnected only after the processes are paused and the disk has dropped its unflushed
+        data. Otherwise the processes would have time to flush everything that they had received.
         """
         await self._change(self._stay_off)
 
@@ -146,7 +145,9 @@ class Hardware:
         await boot.wait()
         if not boot.ending:
             line = last_line(self._log.read_bytes())
-            self._on_loss("" if line.startswith("unshare: ") else line)  # unshare's message names no cause
+            self._on_loss(
+                "" if line.startswith("unshare: ") else line
+            )  # unshare(1) does not report the cause
 
     async def _switch_off(self) -> None:
         boot, cable, failure = self._boot, self._cable, None
@@ -154,7 +155,8 @@ class Hardware:
             return
         self._on = False
         try:
-            await boot.signal(-1, signal.SIGSTOP)  # in a real power cut, no process sees its disk fail
+            # Pause the processes first, because in a real power cut they would not live to see disk errors.
+            await boot.signal(-1, signal.SIGSTOP)
         except NodeError:
             # The processes could not be paused, so disconnect them before they can report disk errors to peers.
             if cable:
@@ -176,4 +178,4 @@ class Hardware:
             await self._watch
             self._watch = None
         if failure is not None:
-            raise NodeError(f"{self.name} went off, but its disk did not lose power: {failure}") from failure
+            raise NodeError(f"{self.name} is off, but its disk did not lose power: {failure}") from failure

@@ -1,16 +1,16 @@
-"""PID 1 of a machine (the namespaces of one node): starts and signals processes, and reports their exits.
+"""PID 1 in the Linux namespaces of one node (a "machine"). It starts and signals processes, and reports exits.
 
 It runs as `python -I -S init.py CONTROL_FD [HOSTNAME]` in new namespaces, so it imports only the standard library.
 Running as PID 1 lets it kill or pause the whole machine with kill(-1), which affects every process except PID 1.
 
-The control socket preserves message boundaries. Each request is one JSON object:
+Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSON object:
 
     {"id", "argv", "env"} with three descriptors   start a process -> {"id", "pid"} or {"id", "error"},
                                                    and later {"id", "exit"}
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
 
-Process ids are those of the machine's PID namespace. The exception is the first message, {"init"}, which contains
-the pid that this process has on the host. The machine shuts down when the control socket closes.
+At startup, this program sends {"init"} with its own pid on the host. All other pids are those of the machine's PID
+namespace. The machine shuts down when the socket closes.
 """
 
 import json
@@ -79,7 +79,7 @@ class Init:
                 file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
                 setpgroup=0,
                 setsigmask=[],
-                # Python ignores the first two signals, and the others may be ignored by inheritance. Reset them.
+                # Python ignores SIGPIPE and SIGXFSZ, and its parent may have ignored the other three signals.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
             )
         except (OSError, ValueError) as error:
@@ -98,11 +98,11 @@ class Init:
 def main(control_fd: int, hostname: str = "") -> None:
     """Run as PID 1 until the control socket closes."""
     # The host's /proc is still mounted, so this reads the pid that this process has on the host.
-    outside = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the time to start
+    outside = int(os.readlink("/proc/self"))  # noqa: PTH115 - importing pathlib doubles the startup time
     if hostname:
         socket.sethostname(hostname)
     os.chdir("/")
-    os.umask(0o022)  # a server that drops root must be able to read the files that its setup wrote
+    os.umask(0o022)  # files that root creates must be readable by a server that runs as another user
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
     init = Init(control)

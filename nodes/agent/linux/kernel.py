@@ -44,7 +44,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def unshare(flags: int) -> None:
-    """Move this process into new namespaces. A new PID namespace applies only to later children."""
+    """Move this process into new namespaces. A new PID namespace applies only to children created afterwards."""
     _check(_libc.unshare(ctypes.c_int(flags)), "unshare")
 
 
@@ -76,7 +76,7 @@ def is_mount_point(path: Path) -> bool:
 
 
 def open_in_root(root: int, path: str, *, links: bool) -> int:
-    """Open `path` with O_PATH, as if `root` were the root directory. Symbolic links fail unless `links` is set."""
+    """Open `path` with O_PATH, treating `root` as the root directory. Refuse symlinks unless `links` is true."""
     return _open_path(root, path, _RESOLVE_IN_ROOT | (0 if links else _RESOLVE_NO_SYMLINKS))
 
 
@@ -120,12 +120,12 @@ def unmount(target: str) -> None:
 
 
 def die_with_parent() -> None:
-    """Ask for SIGKILL when the parent thread ends. This has no effect if the parent has ended already."""
+    """Have the kernel kill this process when its parent thread exits. Has no effect if it has already exited."""
     _check(_libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0), "prctl PR_SET_PDEATHSIG")
 
 
 def parent_namespace(fd: int) -> int:
-    """Open the parent of a PID or user namespace; raises PermissionError if it is above the caller's own."""
+    """Open the parent of a PID or user namespace. Raises PermissionError if the caller may not access it."""
     return fcntl.ioctl(fd, _NS_GET_PARENT)
 
 

@@ -11,17 +11,20 @@ from nodes.agent.linux import kernel
 
 
 async def connects(address: str, port: int, *, timeout_s: float, netns: int | None = None) -> bool:
-    """Return whether `address` accepts or refuses a connection, optionally from the network namespace `netns`."""
+    """Return whether `address` is reachable, which means that it either accepts or refuses a connection.
+
+    If `netns` is given, connect from the network namespace with that file descriptor.
+    """
     return await _connect(address, port, timeout_s, netns) in (0, errno.ECONNREFUSED)
 
 
 async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
-    """Return whether `address` accepts a connection. Nothing is sent through it."""
+    """Return whether `address` accepts a connection. No data is sent."""
     return await _connect(address, port, timeout_s, None) == 0
 
 
 async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
-    # Read the socket's final state, because a delayed event loop may see the answer and the timeout together.
+    # A busy event loop may report a timeout although the peer has answered, so the socket's state decides.
     with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setblocking(False)
         code = probe.connect_ex((address, port))
@@ -47,8 +50,8 @@ async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:
 def _socket_in(netns: int | None, family: socket.AddressFamily) -> socket.socket:
     if netns is None:
         return socket.socket(family)
-    # A socket stays in the namespace where it was created. A temporary thread enters that namespace, so that an
-    # error cannot leave the harness in the wrong namespace. This blocks the event loop for about 0.1 ms.
+    # A socket belongs to the namespace in which it was created. Create it in a temporary thread, so that an error
+    # cannot leave the calling thread in the wrong namespace. This blocks the event loop for about 0.1 ms.
 
     def create() -> socket.socket:
         kernel.setns(netns, kernel.CLONE_NEWNET)

@@ -1,6 +1,7 @@
 """Starts, supervises, kills and pauses the processes of a machine, which is the set of namespaces of one node.
 
-The harness identifies each supervised process by a number of its choice, and receives two kinds of events:
+A supervised process is one that was started with `Supervisor.start`. The harness assigns it a number, and receives
+two kinds of events about it:
 
     {"event": "output", "process", "stream", "data"}        stream 0 is stdout, 1 is stderr; empty data is EOF
     {"event": "exit", "process", "status", "unexpected"}    unexpected is true if Acked did not cause the exit
@@ -29,7 +30,7 @@ _PAUSE_ROUND_S = 0.5
 
 @dataclass(slots=True)
 class _Supervised:
-    """A supervised process. `expect_kill` marks an exit by SIGKILL as expected, and `expect_exit` any exit."""
+    """If `expect_exit` is set, any exit is expected. If `expect_kill` is set, an exit by SIGKILL is expected."""
 
     boot: Boot
     pid: int
@@ -40,7 +41,7 @@ class _Supervised:
 
 
 class Supervisor:
-    """Controls the processes of one machine. The methods return the pids that the processes have on the host.
+    """Controls the processes of one machine. All returned pids are those of the host's PID namespace.
 
     A machine without power has no processes: `run` and `start` raise NodeError, and other calls do nothing.
     """
@@ -54,7 +55,7 @@ class Supervisor:
     async def run(
         self, argv: Sequence[str], stdin: bytes, env: Mapping[str, str], *, timeout_s: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command (`nodes.agent.linux.boot.run_command`)."""
+        """Run a command on the machine, and return its exit status, stdout and stderr."""
         boot = self._hardware.powered_boot()
         return await run_command(boot, argv, stdin=stdin, timeout_s=timeout_s, env=env)
 
@@ -73,7 +74,7 @@ class Supervisor:
         child.status.add_done_callback(lambda status: self._on_exit(number, status.result()))
 
     async def stop(self, number: int, grace_s: float) -> None:
-        """Send SIGTERM to a supervised process, and kill its process group after `grace_s`."""
+        """Send SIGTERM to a supervised process. If it still runs after `grace_s`, kill its process group."""
         if (process := self._running.get(number)) is None:
             return
         process.expect_exit = True
@@ -94,7 +95,7 @@ class Supervisor:
     async def kill(self) -> list[int]:
         """Kill all processes at the same instant, and return their ids once their output has been read.
 
-        The kernel keeps its page cache, and closes the connections of the processes.
+        Unlike in a power cut, the page cache survives, and the kernel closes the processes' connections.
         """
         if (boot := self._hardware.boot) is None:
             return []
@@ -112,7 +113,7 @@ class Supervisor:
     async def find(self, name: str, *, kill: bool) -> list[int]:
         """Return the ids of the processes that match `name`, and kill them if `kill` is set.
 
-        If a supervised process has this name, only that process matches. Otherwise, all processes match whose
+        If a supervised process has this name, only that process matches. Otherwise, a process matches if its
         command line contains `name`.
         """
         if (boot := self._hardware.boot) is None:
@@ -131,7 +132,7 @@ class Supervisor:
         return sorted(found)
 
     async def terminate(self, name: str, number: int) -> None:
-        """Send a signal to the processes that match `name` (all, if it is empty), and expect them to exit."""
+        """Send signal `number` to the processes that match `name` (all if it is empty), and expect their exits."""
         if (boot := self._hardware.boot) is None:
             return
         pids = list(self._named(boot, name).values()) if name else [-1]
@@ -165,7 +166,8 @@ class Supervisor:
                 if procfs.all_stopped(self._states()):
                     return
                 await asyncio.sleep(0.001)
-            await self.resume()  # a parent in vfork cannot stop until its child continues
+            # A parent that is blocked in vfork cannot stop while its child is stopped, so resume and retry.
+            await self.resume()
             if time.monotonic() > deadline:
                 raise NodeError(f"{boot.name}: processes could not be stopped: {self._states()}")
 
@@ -188,13 +190,13 @@ class Supervisor:
         return bool(states) and procfs.all_stopped(states)
 
     async def _await_requested_exits(self) -> None:
-        """Wait for the exit events of processes that have left /proc, so that they can be started again."""
+        """Wait until every requested exit that /proc shows has been reported, so that a restart can follow."""
         for name, process in list(self._by_name.items()):
             if process.expect_exit and not process.exited.is_set() and not self._named(process.boot, name):
                 await process.exited.wait()
 
     def _named(self, boot: Boot, name: str) -> dict[int, int]:
-        """Return the processes that match `name`, as a mapping from ids on the host to ids on the machine."""
+        """Return the processes that match `name`, as a mapping from the host's pids to the machine's pids."""
         depth = len(procfs.identity(boot.pid)[0]) - 1
         started, found = self._by_name.get(name), {}
         for pid in self._states():
@@ -211,7 +213,9 @@ class Supervisor:
         deadline = time.monotonic() + _SETTLE_S
         while not (states := self._states()).keys().isdisjoint(victims):
             if time.monotonic() > deadline:
-                raise NodeError(f"{self._hardware.name}: {states} still run {_SETTLE_S:g} s after SIGKILL")
+                raise NodeError(
+                    f"{self._hardware.name}: processes still run {_SETTLE_S:g} s after SIGKILL: {states}"
+                )
             await asyncio.sleep(0.001)
 
     def _on_output(self, number: int, stream: int, data: bytes) -> None:
@@ -221,7 +225,7 @@ class Supervisor:
         process = self._running.pop(number)
         process.exited.set()
         killed = (process.expect_kill and status == KILLED) or not process.boot.running
-        # An exit with status 0 is expected if other processes remain, because the process has started a daemon.
+        # If a process exits with status 0 and other processes remain, assume that it has started a daemon.
         unexpected = not (killed or process.expect_exit or (status == 0 and self._states()))
         if unexpected:
             for pipe in process.pipes:

@@ -12,13 +12,13 @@ _STOPPED = frozenset("Tt")
 _IN_FUSE = "F"
 """Acked's own state code for a thread that has received a signal but is still waiting for a FUSE server."""
 _FLUSH_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}
-"""The numbers of fsync and fdatasync."""
+"""The system call numbers of fsync and fdatasync."""
 
 
 def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]]:
     """Return the thread states (see proc(5)) of each live process in a PID namespace or below it.
 
-    The ids are those of the caller's namespace. The process `init` is left out. Processes that start or exit
+    The keys are pids in the caller's namespace. The process `init` is left out. Processes that start or exit
     during the scan may be missed.
     """
     found = {}
@@ -33,15 +33,18 @@ def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]
 def all_stopped(states: dict[int, frozenset[str]]) -> bool:
     """Return whether every thread of these processes is stopped, or blocked by a paused FUSE server.
 
-    If a thread is blocked in FUSE, threads in state D count as stopped too, because they may be waiting for its
-    locks. All such threads stop as soon as they are unblocked.
+    If any thread is blocked in FUSE, threads in state D (uninterruptible sleep) also count as stopped, because
+    they may be waiting for a lock that it holds. A pending SIGSTOP stops them as soon as they are unblocked.
     """
     held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
     return all(of_one <= _STOPPED | held for of_one in states.values())
 
 
 def identity(pid: int) -> tuple[tuple[int, ...], str]:
-    """Return a process's ids in its PID namespaces, outermost first, and its command line; empty if it is gone."""
+    """Return a process's pid in each of its PID namespaces (outermost first), and its command line.
+
+    Both are empty if the process has exited.
+    """
     try:
         status = Path(f"/proc/{pid}/status").read_text(errors="replace")
         command = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
@@ -52,7 +55,7 @@ def identity(pid: int) -> tuple[tuple[int, ...], str]:
 
 
 def direct_flush(init: int) -> int | None:
-    """Return the inode of an O_DIRECT file that a process in the PID namespace of `init` is flushing, or None."""
+    """Return the inode of an O_DIRECT file that is being flushed in the PID namespace of `init`, or None."""
     with suppress(OSError):  # a process has ended
         for thread in Path(f"/proc/{init}/root/proc").glob("[0-9]*/task/*"):
             with suppress(OSError, ValueError):  # the thread is not in a system call on a file descriptor
@@ -85,7 +88,7 @@ def _thread_states(pid: str) -> frozenset[str]:
     states = set()
     try:
         for thread in Path(f"/proc/{pid}/task").iterdir():
-            # The name, in parentheses, may contain any character. The state is the first letter after it.
+            # The thread's name is in parentheses and may contain any character. The state follows the name.
             stat = (thread / "stat").read_text(errors="replace")
             state = stat[stat.rindex(")") + 2]
             states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)

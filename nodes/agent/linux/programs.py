@@ -16,7 +16,7 @@ _PACKAGES = {
     "unshare": "util-linux",
     "virsh": "libvirt-clients",
 }
-"""The Debian package of each program, where the names differ."""
+"""The Debian package that provides each program. Programs that are named like their package are omitted."""
 
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _FEED_S = 20.0
@@ -46,7 +46,7 @@ def call(*argv: str, text: str = "", path: str = "") -> str:
 
 async def feed(text: str, program: str, *arguments: str) -> str:
     """Run a program with `text` as its input, and return its output. Raises HarnessError if it fails."""
-    # Empty input gets no pipe, because the program may exit before anything is written.
+    # Without input, use no pipe: the program might exit early, and writing to the pipe would then fail.
     stdin = subprocess.PIPE if text else subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(
         find(program), *arguments, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE

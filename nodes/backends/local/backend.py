@@ -35,7 +35,7 @@ ELSEWHERE: Mapping[str, MissingCapability] = {
     ),
     Clocks.__name__: MissingCapability("local machines share the host's clocks", ["sim", "vagrant"]),
 }
-"""The capabilities that only other backends have, and why."""
+"""The capabilities that this backend lacks, each with the reason and the backends that have it."""
 
 LEAST_OPEN_FILES = 256
 
@@ -62,10 +62,13 @@ class LocalBackend(Backend):
 
     @staticmethod
     def probe_host(directory: Path) -> list[Check]:
-        """Check the host's requirements, and then start three machines in a subprocess. Takes about a second."""
+        """Check the host's requirements, and then test three machines in a subprocess. Takes about a second."""
         checks = list(_requirements())
         if not all(check.ok for check in checks if check.needed):
-            return [*checks, Check("machines", False, "not tried: fix what is missing first")]
+            return [
+                *checks,
+                Check("machines", False, "not tested: install or fix the missing requirements first"),
+            ]
         return [*checks, *_self_check(directory)]
 
     def cluster(self, config: ClusterConfig) -> Cluster:
@@ -176,9 +179,9 @@ def _self_check(directory: Path) -> list[Check]:
     try:
         done = subprocess.run(argv, capture_output=True, check=False, timeout=_SELF_CHECK_S)
     except subprocess.TimeoutExpired:
-        why = f"they took more than {_SELF_CHECK_S:g} s"
+        why = f"the test timed out after {_SELF_CHECK_S:g} s"
     else:
         if done.returncode == 0:
             return [Check(*check) for check in json.loads(done.stdout)]
         why = last_line(done.stderr) or f"exit status {done.returncode}"
-    return [Check("machines", False, f"three machines did not start and stop: {why}", needed=True)]
+    return [Check("machines", False, f"could not start and stop three test machines: {why}", needed=True)]

@@ -2,12 +2,13 @@
 
     python -I -S crash_tracer.py POINT COUNT NODES CLIENTS PID...
 
-NODES and CLIENTS are comma-separated IP addresses. The tracer attaches to all threads, prints `attached`, and
-inspects every system call. When the threads reach POINT for the COUNTth time, the tracer prints `frozen` and
-keeps every thread from entering or leaving a system call. If the tracer exits, the processes continue.
+NODES and CLIENTS are comma-separated IP addresses, which distinguish messages to nodes from replies to clients.
+The tracer attaches to all threads, prints `attached`, and inspects every system call. When POINT is reached for
+the COUNTth time, the tracer prints `frozen` and keeps every thread from entering or leaving a system call. If the
+tracer exits, the processes continue.
 
-Killing the processes is left to the caller, which may want to simulate a power cut: a plain kill would close their
-connections. The tracer is a separate program because one thread must do all the tracing and nothing else.
+The tracer does not kill the processes, because the caller may want to simulate a power cut instead. It is a
+separate program because ptrace requires all tracing to be done by one thread.
 """
 
 import ctypes
@@ -129,7 +130,6 @@ class CrashTracer:
         return self._remaining == 0
 
     def _step(self, thread: int, info: _Info) -> str | None:
-        """Return the name of the crash point that a thread reaches by entering this system call, or None."""
         kind = self._kind_of.get(info.number)
         if kind == _FLUSHES:
             return "flush"
@@ -155,7 +155,7 @@ class CrashTracer:
 
 
 def _mode_and_inode(path: str) -> tuple[int, int]:
-    """Return a file's cached mode and inode. A plain `stat` could wait for a FUSE server that is being traced."""
+    """Return a file's cached mode and inode. A plain `stat` could hang if the file's FUSE server is traced."""
     found = ctypes.create_string_buffer(_STATX.size)
     if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, found):
         raise OSError(ctypes.get_errno(), "statx")
@@ -164,7 +164,7 @@ def _mode_and_inode(path: str) -> tuple[int, int]:
 
 
 def _proc_forms(address: str) -> tuple[str, ...]:
-    """Return the spellings of an address in /proc/net/tcp and tcp6: 32-bit words in host byte order."""
+    """Return an address as /proc/net/tcp and tcp6 print it, which is as 32-bit words in host byte order."""
     if ":" in address:
         return (_hex(socket.inet_pton(socket.AF_INET6, address)),)
     plain = socket.inet_pton(socket.AF_INET, address)

@@ -1,8 +1,8 @@
-"""The disk of a local machine in a run with disk faults: ext4 on a loop device that is backed by a FUSE file.
+"""A disk that supports fault injection, for local machines. It is ext4 on a loop device backed by a FUSE file.
 
-A separate process, `fuse_server`, serves that file from the disk image and injects the faults. It never opens a
-file on the machine, so a hung disk cannot keep it from exiting with the harness. Once it has exited, the kernel
-fails all requests to the FUSE file, and the file system on the loop device can be unmounted.
+A separate process, `fuse_server`, serves the FUSE file from a disk image and injects the faults. The server never
+opens a file on the faulty disk, so it can exit even if that disk hangs. After the server has exited, all requests
+to the FUSE file fail, which allows the ext4 file system to be unmounted.
 """
 
 import asyncio
@@ -49,10 +49,8 @@ class FuseDisk(Ext4Disk):
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
-                    env={
-                        **os.environ,
-                        "FUSE_LIBRARY_PATH": _libfuse(),
-                    },  # mfusepy would otherwise load libfuse 2
+                    # Without this variable, mfusepy would load libfuse 2.
+                    env={**os.environ, "FUSE_LIBRARY_PATH": _libfuse()},
                     start_new_session=True,
                 )
         journal = mapper.journal(str(self.image))
@@ -106,11 +104,11 @@ class FuseDisk(Ext4Disk):
             self._server.stdin.write(json.dumps([method, *arguments]).encode() + b"\n")
             if reply := self._server.stdout.readline():
                 return json.loads(reply)
-        raise NodeError(f"the server of {self._backing} has ended: {last_line(self._log.read_bytes())}")
+        raise NodeError(f"the FUSE server of {self._backing} has ended: {last_line(self._log.read_bytes())}")
 
 
 def why_no_fuse() -> str | None:
-    """Return why this host cannot have a `FuseDisk`, or None. Call this in a private mount namespace, as root."""
+    """Return why this host cannot run a `FuseDisk`, or None. Call this as root, in a private mount namespace."""
     if not Path("/dev/fuse").exists():
         return "there is no /dev/fuse: load the module fuse (in a container: --privileged)"
     if not _libfuse():

@@ -1,11 +1,11 @@
 """Injects disk faults into an ext4 image: slow, stalled, failing and lying flushes.
 
-A lying flush succeeds but makes nothing durable. Every write goes to the image immediately, and the old content of
-its blocks is kept until the next real flush. The old content is restored if the power is cut while flushes are
-slow, stalled or lying, or while a volatile write cache is emulated.
+A lying flush succeeds but makes nothing durable. Every write goes to the image immediately, but the old content of
+its blocks is kept until a flush makes the write durable. The old content is restored if the power is cut while
+flushes are slow, stalled or lying, or while a volatile write cache is emulated.
 
-`CallCounter` provides the evidence that a fault took effect. It counts the flushes and failed system calls of a
-machine's processes at kernel tracepoints (perf_event_open(2)), which does not interfere with concurrent runs.
+To show that a fault took effect, `CallCounter` counts the flushes and failed system calls of the processes on one
+machine. It uses kernel tracepoints (perf_event_open(2)), so it does not interfere with other runs on the host.
 """
 
 import ctypes
@@ -29,13 +29,13 @@ _ERROR, _FULL, _LYING, _SLOW, _VOLATILE = "flush error", "full", "lying flush", 
 STALLED = "stalled"
 
 _FULL_BLOCKS_ONLY_S = 1.0
-"""For this long after a flush error is injected, only a write that reaches the end of its block is made to fail.
-A database rewrites a partly filled block with its next log entry, which would repair the damage."""
+"""For this long after a flush error is injected, only writes that fill a block to its end are made to fail.
+A database would rewrite a partly filled block when it appends its next log entry, and so restore the lost data."""
 _DIRECT_S = 1.2
-"""If no buffered write has failed after this long, the flush of an O_DIRECT file may be made to fail instead."""
+"""If no buffered write has failed this long after a flush error is injected, an O_DIRECT flush may fail."""
 _ANY_DIRECT_S = 1.7
-"""Until this time, an O_DIRECT flush is made to fail only if it covers the end of a block and does not commit
-ext4's journal. A failed commit would make the file system read-only."""
+"""For this long after a flush error is injected, an O_DIRECT flush is made to fail only if it fills a block to its
+end and does not commit ext4's journal. A failed commit would make the file system read-only."""
 _TAIL_BYTES = 16
 
 
@@ -58,7 +58,7 @@ class FaultyImage:
         self._refused: set[int] = set()
         self._refusals = 0
         self._repair: tuple[int, bytes, int] | None = None
-        """The offset and leading bytes of a block whose rewrite must fail, and the number of the next flush."""
+        """Identifies a rewrite that must fail, by the block's offset and leading bytes and the flush's number."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
@@ -72,7 +72,7 @@ class FaultyImage:
         self._journal = range(journal_start, journal_start + journal_length, BLOCK)
 
     def watch(self, init: int) -> None:
-        """Start counting the system calls of a machine that has just booted and has no faults yet."""
+        """Start counting the system calls of a newly booted machine. `init` is the pid of its first process."""
         # Open the new counter before closing the old one, because removing a tracepoint's last counter is slow.
         old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
         if old is not None:
@@ -130,7 +130,10 @@ class FaultyImage:
         return stalled
 
     def settle(self) -> list[int]:
-        """Undo the writes that were not durable, and return the blocks whose last write failed. Unmount first."""
+        """Undo the writes that were not durable, and return the offsets of the blocks whose last write failed.
+
+        The file system must be unmounted.
+        """
         self.lose_power()
         for offset, block in self._replaced.items():
             os.pwrite(self._image, block, offset)
@@ -152,8 +155,8 @@ class FaultyImage:
         return os.pwrite(self._image, data, offset)
 
     def flush(self) -> None:
-        """Mark all writes as durable; raises OSError. The image file needs no fsync, as the host keeps running."""
-        # ext4 flushes a second time after writing a transaction's commit block. That flush is not delayed.
+        """Mark all writes as durable, or raise OSError. No real fsync is needed, because the host stays up."""
+        # ext4 flushes again after writing a journal commit block. Do not apply the delay to that second flush.
         if len(self._replaced) > 1 or any(at not in self._journal for at in self._replaced):
             begun = time.monotonic()
             while (left_s := begun + sum(self.amounts(_SLOW)) / 1e9 - time.monotonic()) > 0:
@@ -186,16 +189,18 @@ class FaultyImage:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def _lost_by_flush(self) -> list[int] | None:
-        """Return the blocks of O_DIRECT writes that this flush must lose, or None if the flush succeeds.
+        """Return the blocks that this flush must discard to simulate a flush error, or None if it succeeds.
 
-        Only the file that is being flushed loses blocks, because no process would get an error for another file.
+        Only blocks of the O_DIRECT file that is being flushed are discarded. If another file lost blocks, no
+        process would be told of the error.
         """
         if self._armed_at is not None:
             self._count()
         if self._armed_at is None or not (flushing := self._calls.begun - self._calls.ended):
             return None
         if self._flush_failed:
-            return []  # fail again: no process has seen the error, so ext4 itself may have issued the failed flush
+            # No process saw the previous failure, perhaps because ext4 itself issued that flush. Fail again.
+            return []
         waited_s = time.monotonic() - self._armed_at
         if waited_s < _DIRECT_S or flushing > 1 or (inode := procfs.direct_flush(self._init)) is None:
             return None
@@ -211,9 +216,9 @@ class FaultyImage:
     def _must_fail(self, block: bytes, offset: int) -> bool:
         """Return whether a write that begins with `block` must fail because of a flush error.
 
-        Writes fail only while a process is flushing, because otherwise nobody would get the error. If a process
-        appended to a block during the failed flush, the next flush rewrites the block. That write must fail too,
-        or it would repair the damage.
+        Writes fail only while a process is flushing, because otherwise no process would get the error. If a
+        process appends to a block while the write of that block fails, the next flush writes the block again. This
+        second write must fail too, or it would restore the lost data.
         """
         if self._armed_at is not None or self._repair:
             self._count()
@@ -229,7 +234,7 @@ class FaultyImage:
         return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:
-        """Return False for ext4's metadata, whose loss would make the file system read-only, and for all zeros."""
+        """Return whether a block holds nonzero file data. Losing metadata would make ext4 read-only."""
         if offset < BLOCK or offset in self._journal or not any(block):
             return False
         return all(self.read(BLOCK, at) != block for at in self._journal)

@@ -1,8 +1,8 @@
-"""A FUSE server that exposes a `FaultyImage` as a single file.
+"""A FUSE server that exposes a `FaultyImage` (a disk image that can inject faults) as a single file.
 
 `python -m nodes.backends.local.fuse_server FILE` mounts the image on FILE. Each line of standard input is a JSON
 list with a method name of `FaultyImage` and its arguments. The reply is a line with the result. The first reply is
-sent after the mount is complete. The server exits when its input closes or its parent, the harness, exits.
+sent after the mount is complete. The server exits when its input closes or when its parent process exits.
 """
 
 import contextlib

@@ -24,14 +24,14 @@ from nodes.backends.process_output import ProcessTable
 _NAMESPACES = ("--net", "--uts")
 _MOUNTS = ("mount -t tmpfs -o mode=755 tmpfs /run",)
 _ATTACH_S = 20.0
-"""How long the ptrace helper may take to attach. It must wait for any process that is in the middle of a flush."""
+"""How long `crash_tracer` may take to attach. It must wait for any process that is in the middle of a flush."""
 
 
 class LocalMachine(AgentMachine):
     """A machine with its own processes, network, mounts, host name, /proc, /run and /dev/shm.
 
-    The rest of the file system, including /tmp, belongs to the host. Keep data in `directory`, and sockets there
-    or in /run.
+    The rest of the file system, including /tmp, is shared with the host. Keep data in `directory`, and sockets in
+    `directory` or /run.
     """
 
     seal = "an image file that belongs to the run and is mounted only inside the machine"
@@ -46,7 +46,7 @@ class LocalMachine(AgentMachine):
         self._clients = ports[CLIENTS].address(config.ip)
 
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
-        """Trace the system calls of all processes, which slows them down, and kill all of them at `point`.
+        """Trace all processes, and kill them all when one reaches `point`. Tracing slows the processes down.
 
         The process that reaches the point is frozen there. The other processes run until their next system call.
         """
@@ -60,7 +60,7 @@ class LocalMachine(AgentMachine):
         return victims
 
     async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
-        """Start a fault, unless the machine is off. A power cut or a wipe ends all faults."""
+        """Start a disk fault, unless the machine is off. Cutting the power or wiping the disk ends all faults."""
         if boot := self.service.hardware.boot:
             if fault is DiskFault.FLUSH_ERROR:
                 async with self._without_stalls():
@@ -81,14 +81,17 @@ class LocalMachine(AgentMachine):
         return {fault: effect_counts.get(fault, 0) for fault in DiskFault}
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """For FLUSH_ERROR, count the failed writes and flushes. For other faults, count the affected calls."""
+        """Return how many system calls `fault` has affected.
+
+        For FLUSH_ERROR, return how many writes and flushes the disk has failed instead.
+        """
         if fault is DiskFault.FLUSH_ERROR:
             return int(await self._disk.ask("refusals"))
         return (await self.disk_fault_counts())[fault]
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
-        # A probe writes and deletes a file. Probes must not overlap, as the deletion frees space on a full disk.
+        # A probe writes and deletes a file. On a full disk, a concurrent probe could use the space that is freed.
         async with self._without_stalls(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
@@ -106,7 +109,7 @@ class LocalMachine(AgentMachine):
         return "ext4 has replayed its journal"
 
     async def _fill(self) -> None:
-        """Resize the file that fills the disk. If several `full` faults are active, the strictest one applies."""
+        """Resize the filler file, so that it leaves the least free space that any active FULL fault specifies."""
         async with self._without_stalls(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:

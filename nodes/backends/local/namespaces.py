@@ -45,10 +45,10 @@ def entered() -> bool:
 def enter() -> None:
     """Continue in a child process with its own namespaces. The calling process becomes the supervisor.
 
-    Call this before starting any thread or event loop. The supervisor never returns: it exits with the harness's
-    status, or raises KilledError if a signal ended the harness. An ordinary user becomes root in a user
-    namespace. Ctrl-C reaches the harness exactly once. Ctrl-Z is ignored, because suspending a run would
-    invalidate its timings.
+    Call this before starting any thread or event loop. In the supervisor, this function never returns: it exits
+    with the harness's status, or raises KilledError if a signal killed the harness. A caller without root
+    privileges becomes root in a new user namespace. Ctrl-C reaches the harness exactly once. Ctrl-Z is ignored,
+    because suspending a run would invalidate its timings.
 
     Raises MissingError in the calling process if the host does not allow namespaces.
     """

@@ -1,15 +1,14 @@
 """The network of a local cluster: a Linux bridge, a veth pair for each machine, and nftables rules for partitions.
 
-The bridge is in the harness's network namespace, together with the clients. A machine's bridge port is outside the
-machine, so a partition needs no cooperation from the machine and survives a reboot. Partitions match MAC
-addresses, which stay the same across reboots.
+The bridge and the clients are in the harness's network namespace. Partitions are enforced at the bridge, so they
+need no cooperation from a machine and survive its reboots. The rules match MAC addresses, which never change.
 
-Every frame goes through one nftables table of the family `bridge`, so IPv4, IPv6 and ARP are all blocked. Unicast
-frames are matched by source and destination address, and are counted for each link as evidence that the partition
-affected real traffic. Broadcasts, multicasts and the harness's reachability probes are dropped but not counted.
+Every frame goes through one nftables table of the family `bridge`, so a partition blocks IPv4, IPv6 and ARP alike.
+Dropped unicast frames are counted for each link, as evidence that the partition affected real traffic. Broadcasts,
+multicasts and the harness's own reachability probes are dropped but not counted.
 
-Neighbor entries are static. If ARP entries could expire during a partition, the machines would send only ARP
-broadcasts, which are not counted. After the heal, the kernel would also wait before resolving an address again.
+Neighbor (ARP) entries are static. If they expired during a partition, the machines would send nothing but ARP
+broadcasts, which are not counted. Traffic would also resume late after the partition is healed.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ MAX_MACHINES = _CLIENTS_INDEX - 1
 
 
 class BridgePort(Struct, frozen=True, kw_only=True):
-    """The addresses of a machine or of the clients. `interface` names their network device on the bridge."""
+    """The addresses of a machine or of the clients. `interface` is the network device on the bridge's side."""
 
     name: str
     interface: str
@@ -65,7 +64,7 @@ class BridgeCable:
     async def plug(self, boot: Boot) -> None:
         """Create the pair, set the machine's addresses, and wait until packets get through.
 
-        The kernel drops packets for a moment after the interfaces come up, and a lost SYN costs a whole second.
+        The kernel drops packets briefly after the interfaces come up, and TCP takes a second to resend a lost SYN.
         """
         await feed(cable_batch(self._port, boot.pid), "ip", "-batch", "-")
         await self._on_new_pair()
@@ -78,7 +77,7 @@ class BridgeCable:
             kernel.set_link(self._port.interface, up=False)
 
     async def remove(self) -> None:
-        """Delete the veth pair, so that orphaned connections in the old namespace cannot send anything."""
+        """Delete the veth pair, so that connections left over from before a power cut cannot send anything."""
         await delete_interface(self._port.interface)
 
     async def _is_open(self, boot: Boot) -> bool:
@@ -102,7 +101,7 @@ async def wait_until_open(name: str, is_open: Callable[[], Awaitable[bool]]) -> 
 
 
 def ports(names: Iterable[str]) -> dict[str, BridgePort]:
-    """Return the ports of the machines, in order, and of the clients."""
+    """Assign a bridge port to each machine and one to the clients, and return the ports by name."""
     indexed = {name: index for index, name in enumerate(names, start=1)}
     return {name: _port(name, index) for name, index in {**indexed, CLIENTS: _CLIENTS_INDEX}.items()}
 
@@ -173,7 +172,7 @@ def _port(name: str, index: int) -> BridgePort:
 
 
 PROBE_PORT = 1
-"""Nothing listens on this port, so the receiving kernel answers a probe with a reset."""
+"""The TCP port for reachability probes. Nothing listens on it, so a reachable machine answers with a reset."""
 
 _TABLE = f"""\
 table bridge acked {{

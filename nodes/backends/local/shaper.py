@@ -1,8 +1,8 @@
 """Injects packet faults between local machines, by diverting the affected links through the program `relay`.
 
-The relay process is attached to an extra port of the bridge. An nftables rule on the sender's interface forwards
-each frame to that port before the bridge sees the frame. When the relay sends the frame back, partitions apply to
-it as usual. Broadcasts, multicasts and links without a fault are not diverted.
+The machines are connected by a Linux bridge, and the relay is attached to an extra port of it. An nftables rule on
+the sender's interface redirects each frame to the relay. The relay then passes the frame to the bridge, where
+partitions apply as usual. Broadcasts, multicasts and the frames of links without a fault are not diverted.
 """
 
 import asyncio

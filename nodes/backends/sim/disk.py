@@ -1,7 +1,6 @@
 """A simulated disk, which keeps files in memory, supports faults, and loses unflushed data in a power cut.
 
-Each process accesses the disk through its own `DiskView`. Random choices decide what survives a power cut. The
-module `disk_files` describes the possible outcomes.
+Each process accesses the disk through its own `DiskView`. Random choices decide what survives a power cut.
 """
 
 import errno
@@ -17,8 +16,8 @@ from harness.api.capabilities import DiskFault
 from nodes.backends.sim.disk_files import Choices, Directory, DirectoryTree, File, Ranges, failure
 
 DurabilityWatcher = Callable[[str, Ranges], None]
-"""Called with a path and the byte ranges that a flush made durable. When a file's name becomes durable, its whole
-durable content is reported as one range. An empty list means that the name was durably removed."""
+"""Called with a path and the byte ranges that a flush made durable. When a file's directory entry becomes durable,
+all its durable content is reported as one range. An empty list means that the file's deletion became durable."""
 
 
 Step = Callable[[str, Path | None], None]
@@ -31,7 +30,7 @@ class DiskFaultState:
     """The active faults of a disk, and their counters. The fields may change at any time."""
 
     lying: bool = False
-    """Flushes succeed but make nothing durable. The first flush after the fault also writes the skipped data."""
+    """Flushes succeed but make nothing durable. Once this is cleared, the next flush writes the skipped data."""
     sync_error: bool = False
     """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
     flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
@@ -104,17 +103,17 @@ class SimulatedDisk:
         }
 
     def durable_bytes(self, path: Path) -> bytes | None:
-        """Return the content that no power cut can destroy, or None if no file durably has this name."""
+        """Return a file's durable content, or None if the file has no durable directory entry."""
         node = self.names.durable.get(str(path))
         return node.content() if isinstance(node, File) else None
 
     def durable_tail(self, path: str, start: int) -> bytes:
-        """Return a file's durable bytes from `start` to the last written byte, or b"" if there is no file."""
+        """Return a file's durable content from `start` to its last written byte, or b"" if there is no file."""
         node = self.names.durable.get(path)
         return node.written(start) if isinstance(node, File) else b""
 
     def durable_paths(self) -> list[Path]:
-        """Return the files whose names are durable, sorted."""
+        """Return the sorted paths of the files whose directory entries are durable."""
         return [Path(path) for path, node in sorted(self.names.durable.items()) if isinstance(node, File)]
 
     def rot(self, path: Path) -> int | None:
@@ -135,7 +134,7 @@ class SimulatedDisk:
         self.unlinked(file)
 
     def unlinked(self, file: File | None) -> None:
-        """Free a file's space if the file has neither a name nor a descriptor."""
+        """Free a file's space if the file has been deleted and is no longer open."""
         if file is not None and file.path is None and not file.opened:
             self.used_bytes -= file.size
 
@@ -181,7 +180,7 @@ class SimulatedDisk:
                     self.watcher(path, [(0, node.durable_size)] if node is not None else [])
 
     def stalled_ns(self) -> int:
-        """Return the extra duration of a flush that begins now. Call once for each flush."""
+        """Return the delay that faults add to a flush that begins now. Call this once for each flush."""
         if self.faults.stall_ns:
             self.faults.effect_counts[DiskFault.SLOW] += 1
         return self.faults.stall_ns

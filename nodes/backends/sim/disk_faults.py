@@ -58,7 +58,7 @@ class DiskFaultInjector:
         return {fault: self._disk.faults.effect_counts[fault] for fault in DiskFault}
 
     def use(self, fault: DiskFault) -> int:
-        """Return the disk's total number of flushes if `fault` affects flushes, and of writes otherwise."""
+        """Return how many flushes the disk has handled, or how many writes if `fault` does not affect flushes."""
         faults = self._disk.faults
         return faults.flushes if fault in _OF_FLUSHES else faults.writes
 
@@ -78,14 +78,14 @@ class DiskFaultInjector:
         return [amount for each, amount in self._active.values() if each is fault]
 
     def _set_lasting(self) -> None:
-        """Apply the active faults to the disk, except for flush errors, which occur only once."""
+        """Apply the active faults to the disk. Flush errors are left out, because each must occur only once."""
         faults = self._disk.faults
         faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
         faults.stall_ns = sum(self._amounts(DiskFault.SLOW))
         faults.capacity_bytes = min(self._amounts(DiskFault.FULL), default=None)
 
     def _rot(self) -> bool:
-        """Flip a bit in a random file, weighted by size. Return False if the disk is empty."""
+        """Flip a bit in a random file, preferring larger files. Return False if the disk is empty."""
         disk = self._disk
         sizes = {path: len((disk.durable_bytes(path) or b"").rstrip(b"\0")) for path in disk.durable_paths()}
         total = sum(sizes.values())
@@ -121,7 +121,7 @@ class DiskFaultInjector:
 
     def _write_probe(self) -> DiskProbe:
         files = self._disk.view("probe")
-        self._probes += 1  # an earlier probe's content may still be durable
+        self._probes += 1  # write unique content, because an earlier probe's file may still be on the disk
         content = self._probes.to_bytes(8, "big") * 512
         try:
             descriptor = files.open(_PROBE, create=True, truncate=True)

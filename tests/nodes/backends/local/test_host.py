@@ -38,7 +38,7 @@ def test_the_doctor_reports_missing_programs(monkeypatch: pytest.MonkeyPatch, tm
     monkeypatch.setattr(programs, "search_path", lambda: str(tmp_path))
     *missing, machines = (check for check in LocalBackend.probe_host(tmp_path) if not check.ok)
     assert [check.what for check in missing] == list(PACKAGES)
-    assert machines == Check("machines", False, "not tried: fix what is missing first")
+    assert machines == Check("machines", False, "not tested: install or fix the missing requirements first")
 
 
 @pytest.mark.needs("machines")

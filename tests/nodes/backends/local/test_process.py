@@ -135,7 +135,7 @@ def test_a_log_warns_and_stops_at_its_limit_while_lines_are_still_passed_on(tmp_
     asyncio.run(main())
     assert warnings == [
         f"{log}: the log has reached 80% of its limit of 1 MB",
-        f"{log}: the log ends at its limit of 1 MB",
+        f"{log}: the log is truncated at its limit of 1 MB",
     ]
     assert len(passed) == 12
     lines = log.read_text().splitlines()

@@ -17,13 +17,13 @@ from harness.scenario.scenario import Scenario
 T = TypeVar("T")
 
 ANSWER_S = 5.0
-"""The time limit for one call. If the adapter's client has a longer timeout, that timeout is never exercised."""
+"""The time limit for one call of a client's method. It applies even if the client's own timeout is longer."""
 
 PROMOTION_S = 2.0
 """The time that a failover may take in addition to twice the system's longest timeout."""
 
 KEY = "l0"
-"""The key of the list to which all steps append."""
+"""The database key under which the check stores a list. Every write of the check appends to that list."""
 
 
 class AdapterError(Exception):
@@ -50,7 +50,7 @@ class SystemUnderTest:
         self.watchdog.guard(system)
 
     async def eventually(self, attempt: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
-        """Repeat `attempt` until it succeeds. After the time limit, its exception is propagated."""
+        """Repeat `attempt` until it succeeds. If it still fails after the time limit, propagate its exception."""
         loop = asyncio.get_running_loop()
         end = loop.time() + (within_s or self.recovery_s)
         while loop.time() < end:
@@ -83,7 +83,7 @@ class SystemUnderTest:
             await together(machine.resume() for machine in machines)
 
     async def call_on(self, client: Any, f: str, *args: Any) -> Any:
-        """Call a client's method, within `ANSWER_S`."""
+        """Invoke the method `f` of a client. Raises TimeoutError after `ANSWER_S` seconds."""
         async with asyncio.timeout(ANSWER_S):
             return await self.watchdog.call(f, getattr(client, f), *args)
 
@@ -108,7 +108,7 @@ class SystemUnderTest:
             return None
         except Exception as error:
             raise AdapterError(
-                f"status must raise NodeError for a silent node, not {describe(error)}"
+                f"`status` must raise NodeError if a node does not answer, but it raised {describe(error)}"
             ) from error
 
     async def find_primary(self) -> None:

@@ -4,7 +4,7 @@ A database's adapter lists the *risks* of a configuration. A risk is a way to lo
 settings that fix it. This module matches risks to the runs that lost writes, and generates a file with the fix.
 
 Fixing one risk can reveal another. For example, an unflushed relay log matters only when commits
-wait for a replica. Acked therefore applies each fix and asks for the risks again, until no new risk appears.
+wait for a replica. Acked therefore applies each fix and asks the adapter again, until it lists no new risk.
 """
 
 import re
@@ -69,7 +69,7 @@ class Explainer:
         losses: LossesByMode,
         directory: Path,
     ) -> ConfigAnswer:
-        """Explain `runs`, which are saved in `directory`. `tried` maps names to the runs that tested the fix."""
+        """Explain `runs`, which are saved in `directory`. `tried` contains the runs with the fix, by name."""
         runs = [run for run in runs if run.fault in losses.fault_scenarios]
         fix = self.fix(runs)
         wrong = (run for run in runs if run.verdict is Verdict.FAILED or self._explaining_risks(run))
@@ -114,16 +114,16 @@ class Explainer:
     def _snippets(
         self, fix: Fix, runs: Sequence[RunSummary], tried: Mapping[str, RunSummary]
     ) -> tuple[Snippet | None, Snippet | None]:
-        """Return two files: one that fixes the observed losses, and one that also fixes all other risks."""
+        """Return two configuration files. One fixes the observed losses, and the other fixes all risks."""
         caveats = [text for run in runs if (text := _caveat(run, tried.get(FIX + run.name)))]
         everything, full = merge(self._risks), None
         if more := describe({path: value for path, value in everything.items() if path not in fix}):
-            full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tried {more}."))
+            full = snippet(self._cluster, everything, _ALL, (*caveats, f"No run has tested {more}."))
             caveats.append(f"Other settings can still lose writes. {full.file} also sets {more}.")
         return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
-        """Describe a fix, and refer to the file with its procedure. Just editing the settings can be unsafe."""
+        """Describe a fix. Name the file that says how to apply it, because just editing settings can be unsafe."""
         if not risk.fix:
             return ""
         stem = _TRIED if risk.fix.keys() <= tried.keys() else _ALL
@@ -151,7 +151,7 @@ class Explainer:
                 causes.append(self._describe_cause(risk, change, quote))
                 causes += (
                     self._describe_cause(
-                        replace(each, effect=f"This would be the next cause. {each.effect}"),
+                        replace(each, effect=f"Fixing the cause above would reveal this one. {each.effect}"),
                         change if each.fix else "",
                     )
                     for each in hidden
@@ -182,14 +182,14 @@ class Explainer:
     def _describe_untested(self, risk: Risk, runs: Sequence[RunSummary]) -> str:
         text = f"{self._settings.get(risk.setting, risk.setting)}: " * bool(risk.setting) + risk.effect
         if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
-            text += " No run showed that."
+            text += " No run showed this problem."
         elif risk.fault_scenarios:
-            text += f" It needs one of these scenarios, and Acked checked none: {', '.join(risk.fault_scenarios)}."
+            text += f" Certain scenarios can show this, but Acked checked none: {', '.join(risk.fault_scenarios)}."
         text += f" Untried fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
         return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
 
     def _assumptions(self) -> Iterator[str]:
-        yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), with the same file on each."
+        yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), all with the same configuration."
         if self._cluster.nodes > 1 and (
             self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by
         ):
@@ -200,7 +200,7 @@ class Explainer:
 
 
 def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
-    """Return a run that repeats a test case with the fixed `scenario`. It does not affect the verdict."""
+    """Return a run that repeats a test case with `scenario`, which has the fix. The verdict ignores this run."""
     name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
     return replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
@@ -224,7 +224,9 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     if (before.lost or _lacks_copies(before)) and not (
         after and after.lost == 0 and after.verdict is Verdict.PASSED
     ):
-        return f"NOT CONFIRMED: {before.fault} may still lose writes. No run with the fix has passed it."
+        return (
+            f"NOT CONFIRMED: {before.fault} may still lose writes. That scenario has not passed with the fix."
+        )
     return ""
 
 
@@ -259,7 +261,7 @@ def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
 
 
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
-    """Yield each risk with the further risks that fixing it reveals. Its `fix` is extended to cover those too.
+    """Yield each risk with the further risks that fixing it reveals. The risk's `fix` also fixes those risks.
 
     If a fix is impossible, such as a synchronous replica in a one-node cluster, the risk's `fix` is empty.
     """
@@ -274,7 +276,7 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
                     break
                 hidden += new
         except ScenarioError as error:
-            effect = f"{risk.effect} The fix does not fit this cluster: {error.problems[0].message}."
+            effect = f"{risk.effect} The fix cannot be applied to this cluster: {error.problems[0].message}."
             yield replace(risk, effect=effect, fix={}), []
         else:
             yield replace(risk, fix=fix), hidden
@@ -294,7 +296,7 @@ def describe(fix: Fix) -> str:
 
 
 def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> Snippet:
-    """Return a configuration file with the fix. Its comments list the `caveats` and the procedure to apply it."""
+    """Return a configuration file with the fix. Its comments list the `caveats` and say how to apply the fix."""
     procedure = _system(cluster).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
     comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")

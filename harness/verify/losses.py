@@ -1,4 +1,4 @@
-"""Summarizes which fault scenarios lost acknowledged writes in `acked verify`, for each mode or configuration."""
+"""Summarizes which fault scenarios of `acked verify` lost acknowledged writes, for each replication mode."""
 
 from collections.abc import Iterator, Sequence
 
@@ -51,7 +51,7 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
 def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
     """Yield the phrases of the one-line summary. A fault scenario counts as passed if all its test cases passed.
 
-    Runs without faults and test cases that are not in `planned` are not counted, but their problems are reported.
+    The counts exclude runs without faults and test cases outside `planned`. Problems in those are still reported.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]
@@ -82,7 +82,7 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
 
 
 def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> str:
-    """Return the one-line summary for `acked verify --config`. `planned` contains the runs of fault scenarios."""
+    """Return the one-line summary of the fault scenarios in `planned`, for `acked verify --config`."""
     files = next((each.scenario.config.files for each in planned if each.scenario.config), ())
     tested = (
         f"{run.system} {run.version}"
@@ -96,7 +96,7 @@ def headline(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult])
 
 
 def probes(runs: Sequence[RunSummary], suffix: str = "") -> Iterator[ProbeAnswer]:
-    """Yield the result of each probe, a run that measures which copies exist when a write is acknowledged."""
+    """Yield the result of each probe. A probe is a run that measures how many copies an acknowledged write has."""
     several = len({run.backend for run in runs}) > 1
     for run in runs:
         if run.measurement:
@@ -174,6 +174,6 @@ def _describe(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]
 
 
 def _breaks_more(run: RunSummary) -> bool:
-    """Return whether a failed run has a violation that its lost writes do not explain."""
+    """Return whether a run failed for a reason other than lost writes."""
     checkers = {check.checker for check in run.checks if check.verdict is Verdict.FAILED}
     return not run.forbidden and checkers != {overview.EXPECTATIONS}

@@ -1,7 +1,7 @@
 """Plans the runs of `acked verify`, and combines their results.
 
-The runs are the matrix (each mode in each fault scenario), any example scenarios or scenario files, and the
-latency measurements for the comparison of modes.
+Most runs belong to the matrix, which tests each replication mode in each fault scenario. Other runs execute
+example scenarios or the user's scenario files, or measure latency so that the modes can be compared.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -45,7 +45,7 @@ class VerifyResult(BatchResult, frozen=True, kw_only=True):
     expect_no_loss: bool
     failovers: int
     without_failover: Mapping[str, str]
-    """The reason for each mode that had no failover. With `expect_no_loss`, such a mode prevents a pass."""
+    """Maps each mode that had no failover to the reason. With `expect_no_loss`, such a mode prevents a pass."""
 
 
 class Verification(ListedRuns[VerifyRun]):
@@ -101,7 +101,7 @@ class Verification(ListedRuns[VerifyRun]):
         return super().take(planned, entry)
 
     def conclude(self, batch: Batch) -> VerifyResult:
-        """Return the result, with the comparison of modes."""
+        """Combine the results of all runs, and compare the modes."""
         batch = known_bad.apply_known_bad_results(
             batch, {each.test_case: (each.fault, each.scenario.backend) for each in self._tests}
         )
@@ -166,8 +166,8 @@ class Verification(ListedRuns[VerifyRun]):
             fixed := explainer.apply_fix(explainer.fix([self._ended[each.name] for each in test_cases]))
         ):
             for test_case in (each for each in self.runs if each in test_cases or each.fault == PROBE):
-                # A fix may remove a timeout, which would shorten the fault. Keep the original duration, so that
-                # a pass is due to the fix and not to a shorter fault.
+                # The duration of a fault depends on the server's timeouts, and a fix may remove a timeout. Keep
+                # the original duration, so that the run cannot pass merely because the fault is shorter.
                 column, before_s = MatrixColumn(str(test_case.fault)), timeouts.longest_s(test_case.scenario)
                 scenario = matrix.scenario(fixed, column, self._plan.seed, outlast_s=before_s)
                 yield explanation.plan_trial(test_case, scenario)
@@ -198,7 +198,8 @@ class Verification(ListedRuns[VerifyRun]):
             elif why := matrix.lacks(row.scenario, column):
                 self._not_applicable[column.name] = why
             else:
-                # Only fault scenarios scale with the timeouts. A single fault might end before a failover.
+                # A fault scenario lasts longer if the timeouts are longer, but a single fault does not. With
+                # longer timeouts, a single fault might end before it causes a failover.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(
@@ -211,7 +212,7 @@ class Verification(ListedRuns[VerifyRun]):
             timeouts.to_lengthen(cluster, self._plan.least_timeout_s) if self._plan.least_timeout_s else ()
         )
         self._notes |= dict.fromkeys(
-            f"{timeout.name} is {timeout.seconds:g} s. It ran with {to_s:g} s, because these machines are slow."
+            f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
             for timeout, to_s in longer
         )
         return timeouts.change(cluster, longer)
@@ -249,7 +250,7 @@ def _scenario_file_runs(plan: Plan) -> Iterator[VerifyRun]:
     seen: set[str] = set()
     for scenario in plan.scenarios:
         if scenario.name in seen:
-            raise UsageError(f"two scenarios are called {scenario.name}: give one another name")
+            raise UsageError(f"two scenarios are named {scenario.name}: rename one of them")
         seen.add(scenario.name)
         yield VerifyRun(name=scenario.name, test_case=scenario.name, scenario=scenario)
 
@@ -306,7 +307,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
         return "no test case that removes the primary was checked"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))
-    return lacking or f"no fault caused one: add --scenario {losing[0]}"
+    return lacking or f"no fault caused a failover: add --scenario {losing[0]}"
 
 
 def _recorded(

@@ -10,9 +10,9 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
     """A planned run. If its `purpose` is `AUXILIARY`, it repeats a test case with a corrected configuration."""
 
     title: str = ""
-    """The name to display, without the backend suffix. If it is empty, the name of the test case is used."""
+    """The name to display, which omits the backend. If this is empty, the name of the test case is displayed."""
     fault: str | None = None
-    """The fault scenario or the single fault that the run tests, or None for a run outside the matrix."""
+    """The name of the fault scenario or single fault that the run tests, or None for a run outside the matrix."""
     variant: str = ""
     """Distinguishes runs that inject the same fault in different ways, for example into different targets."""
     known_bad_for: str = ""
@@ -26,5 +26,5 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
         return replace(entry, known_bad_for=self.known_bad_for, summary=run)
 
     def announce(self) -> str:
-        """Return a line to print when the run starts, or "" unless the run tests a corrected configuration."""
+        """Return a line to print when the run starts. Only runs that test a corrected configuration have one."""
         return f"trying the fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""

@@ -1,4 +1,4 @@
-"""The agent's command line: `python CODE attach|serve|heal DIRECTORY [SSH_CONNECTION]`."""
+"""The agent's command line: `python CODE_DIRECTORY attach|serve|heal DIRECTORY [SSH_CONNECTION]`."""
 
 import sys
 from pathlib import Path

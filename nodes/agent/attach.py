@@ -24,7 +24,7 @@ READ_BYTES = 1 << 18
 
 
 def attach(directory: Path, code: str, ssh_connection: str) -> None:
-    """Relay until either side closes. `code` is the directory with the agent's code."""
+    """Relay data between sshd and the agent until either disconnects. `code` is the agent's code directory."""
     os.chdir(directory)
     with _connect(directory, code) as agent:
         lock = os.open(LOCK, os.O_RDWR | os.O_CLOEXEC)
@@ -36,7 +36,7 @@ def attach(directory: Path, code: str, ssh_connection: str) -> None:
 def management_paths(ssh_connection: str) -> list[tuple[str, int]]:
     """Parse SSH_CONNECTION into one pair of the harness's address and sshd's port. Return [] if it is invalid."""
     fields = ssh_connection.split()
-    # Neither nft nor tc understands the interface name after a link-local address.
+    # Strip the `%interface` suffix of a link-local address, because nft and tc do not accept it.
     return [(fields[0].partition("%")[0], int(fields[3]))] if len(fields) == 4 else []
 
 
@@ -53,7 +53,8 @@ def _connect(directory: Path, code: str) -> socket.socket:
             return agent
         if not Path(code).exists():
             raise SystemExit("the previous agent has just exited and removed its code: try again")
-        if started is None or started.poll() is not None:  # the previous agent may still hold the lock
+        # A new agent exits at once if the previous agent still holds the lock file, so start it again.
+        if started is None or started.poll() is not None:
             started = _start(directory, code)
         if time.monotonic() > end:
             raise SystemExit(f"the agent did not start: see {directory / LOG}")

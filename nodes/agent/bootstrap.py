@@ -1,8 +1,8 @@
 """The first code that runs on a remote host. It receives the code of Acked's agent, and starts that code.
 
-This source is passed to `python3 -c`, so it must be short. It must be valid Python 3.6, so that it can report an
-old interpreter. Input is read unbuffered, because the remaining input belongs to the agent. Each line of output
-starts with MARK, to distinguish it from the output of a login shell.
+This source is passed to `python3 -c`, so it must be short. It must be valid Python 3.6, so that it can still run
+and report an error if Python is too old. Input is read unbuffered, so that no input meant for the agent is
+consumed. Each line of output starts with MARK, to distinguish it from the output of a login shell.
 
 The script sends `{"cached": bool}` to say whether the host already has the code. It then reads a line with a size
 (0 if cached) and a zip file of that size, and sends `{"ready": true}`. On failure, it sends `{"error": reason}`.
@@ -27,7 +27,7 @@ def send(**message: object) -> None:
 
 
 def receive() -> bytes:
-    """Read a size and that many bytes."""
+    """Read a line that contains a size, and return that many of the following bytes."""
     size = b""
     while not size.endswith(b"\n"):
         size += read(1)
@@ -46,7 +46,7 @@ def read(limit: int) -> bytes:
 
 
 def main(requested: str, code: str, ssh_connection: str) -> None:
-    """Unpack the code below the directory `requested` (empty for the default), and run its `attach` command."""
+    """Unpack the agent below the directory `requested` (empty for the default), and run its `attach` command."""
     python = "{}.{}".format(*sys.version_info[:2])
     if sys.version_info < (3, 11):  # noqa: UP036 - this runs on any Python
         send(
@@ -73,7 +73,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
         send(cached=home.is_dir())
         data = receive()
         if data:
-            fresh.mkdir(exist_ok=True)  # no parents: an exiting agent may just have removed them
+            fresh.mkdir(exist_ok=True)  # fails if an exiting agent has just removed the parent
             zipfile.ZipFile(io.BytesIO(data)).extractall(fresh)
             try:
                 fresh.replace(home)
@@ -90,7 +90,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
         return
     try:
         send(ready=True)
-    except BrokenPipeError:  # the agent normally removes the code, but now it will never start
+    except BrokenPipeError:  # the agent will never start, so it cannot remove its own code
         undo(directory, home if data else fresh)
         return
     options = sys.orig_argv[1 : sys.orig_argv.index("-c")]  # reuse this interpreter's options
@@ -99,7 +99,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
 
 
 def boot_id() -> str:
-    """Return an id of this boot. Code unpacked in an earlier boot is not reused, because it may be incomplete."""
+    """Return an id that changes with each reboot. Code unpacked before a reboot may be incomplete."""
     return Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 

@@ -1,7 +1,7 @@
 """Undoes all faults on a remote host and removes everything that Acked created there.
 
-Cleanup inspects the host itself, so it also works after a crash of the agent, which is Acked's server on the host.
-The agent and all processes that it starts belong to one control group (cgroup v2), which cleanup kills as a whole.
+Cleanup needs no state from the agent (Acked's server on the host), so it works even after the agent has crashed.
+The agent and all processes that it starts belong to one control group (cgroup v2), which is killed as a whole.
 """
 
 import errno
@@ -41,7 +41,8 @@ def heal(directory: Path) -> None:
         except OSError as error:
             if error.errno != errno.ENOTEMPTY:
                 break
-    (directory / OWNER_MARKER).touch()  # another harness has connected, or the parent is not writable
+    # The directory remains because another harness has connected, or because its parent is not writable.
+    (directory / OWNER_MARKER).touch()
 
 
 def clean(directory: Path) -> tuple[str, ...]:
@@ -115,7 +116,7 @@ def _check_images(directory: Path) -> Iterator[str]:
 def _check_directory(directory: Path) -> Iterator[str]:
     machine = directory / "machine"
     if (directory / clock.SAVED).exists():
-        yield "its clock has not been restored"
+        yield "the host's clock has not been restored"
     for line in Path("/proc/self/mounts").read_text().splitlines():
         if (mount_point := line.split()[1]).startswith(f"{directory}/"):
             yield f"{mount_point} is still mounted"
@@ -164,7 +165,7 @@ def remove(directory: Path) -> None:
 
 
 def _group(directory: Path) -> Path | None:
-    """Return the control group's path. It includes the directory's inode, because agents may share a kernel."""
+    """Return the control group's path. It includes the inode of `directory`, so that each agent has its own."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):

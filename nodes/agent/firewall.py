@@ -1,13 +1,14 @@
 """Manages Acked's nftables table on a remote host. Deleting the table undoes all of its effects.
 
-The first rules accept the harness's SSH connections, so that no partition or power cut affects them. A partition
-drops packets on the receiving host, except that packets to the clients are dropped on the sending host. The number
-of dropped packets is the evidence that a partition affected real traffic. Probes, the connections with which Acked
-tests reachability, are therefore dropped by separate rules and are not counted.
+The first rules accept the harness's SSH connections, so that no partition or simulated power cut affects them.
 
-The table also isolates the run's processes, which the kernel recognizes by their control group. Hosts that are
-neither nodes nor clients cannot connect to these processes. On the ports of the system under test, nodes and
-clients can connect only to these processes, and never to an unrelated server that has taken such a port.
+A partition drops packets on the receiving host. Only packets to the clients are dropped on the sending host. The
+dropped packets are counted, as evidence that the partition affected real traffic. Acked's own test connections
+(probes) are not real traffic, so separate rules drop them without counting them.
+
+The table also isolates the processes of the test run, which it identifies by their control group. Only nodes and
+clients can connect to these processes. If an unrelated server listens on a port of the system under test, nodes
+and clients cannot connect to that server.
 
 The rules expire unless Acked's agent on the host renews them, so a crashed agent cannot leave a partition behind.
 """
@@ -25,16 +26,17 @@ from harness.errors import AckedError, NodeError
 from nodes.agent.linux.programs import call, feed, nft
 
 TABLE = "acked"
-_DELETE = f"table inet {TABLE}\ndelete table inet {TABLE}\n"  # deleting a missing table would be an error
+# The table is declared first, because deleting a missing table would be an error.
+_DELETE = f"table inet {TABLE}\ndelete table inet {TABLE}\n"
 _UNSILENCE = (f"flush chain inet {TABLE} silent_in", f"flush chain inet {TABLE} silent_out")
 _FAMILIES = {4: ("ipv4_addr", "ip"), 6: ("ipv6_addr", "ip6")}
 
 _CLOSING = frozenset({0x04, 0x09, 0x0B})
-"""The TCP states FIN_WAIT1, LAST_ACK and CLOSING, in which the kernel still sends for a closed socket."""
+"""The TCP states FIN_WAIT1, LAST_ACK and CLOSING, in which the kernel still sends packets for a closed socket."""
 _DEEPEST = 8
-"""nft matches a control group only at a given depth, so each depth up to this one gets its own rule."""
+"""An nft rule matches control groups at only one depth of the hierarchy. Each depth up to this one gets a rule."""
 _ORPHAN_TIMEOUT = "15m"
-"""This is longer than the kernel keeps retransmitting on behalf of a process that has exited."""
+"""How long the connections of a killed process stay blocked. The kernel stops retransmitting before then."""
 
 LEASE_S = 60
 """How long the rules apply without a renewal. The harness gives up on an unresponsive host sooner than this."""
@@ -49,9 +51,9 @@ class ManagementPath(NamedTuple):
 
 
 class Firewall:
-    """The nftables table of one host. As a `Cable`, it also disconnects the host's node during a power cut.
+    """The nftables table of one host. It also disconnects the host's node during a simulated power cut.
 
-    `unavailable_reason` explains why the table does not exist, and is empty while it does.
+    `unavailable_reason` is empty if the table exists, and otherwise says why it does not.
     """
 
     def __init__(self) -> None:
@@ -100,7 +102,7 @@ class Firewall:
         own = [f'socket cgroupv2 level {depth} "{group}"' for depth in range(1, _DEEPEST + 1)]
         added = [f"outsiders {match} reject with tcp reset" for match in own]
         added += [f"only_own {match} return" for match in own]
-        # This rule matches any socket with a control group. Half-open and TIME_WAIT sockets have none.
+        # This rule rejects all other sockets, except half-open and TIME_WAIT sockets, which have no control group.
         added.append("only_own socket wildcard <= 1 reject with tcp reset")
         senders = ('iif "lo"', "ip saddr @everyone4", "ip6 saddr @everyone6")
         added += [f"input tcp dport {port} {sender} jump only_own" for port in ports for sender in senders]
@@ -111,7 +113,10 @@ class Firewall:
         return ""
 
     async def cut(self, incoming: Collection[str], outgoing: Collection[str]) -> None:
-        """Drop the packets from and to exactly these addresses. Addresses that stay blocked keep their counts."""
+        """Drop packets from `incoming` and to `outgoing`, and unblock all other addresses.
+
+        The count of dropped packets is kept for each address that stays blocked.
+        """
         if self.unavailable_reason:
             raise NodeError(self.unavailable_reason)
         wanted = {"from": set(incoming), "to": set(outgoing)}
@@ -148,7 +153,7 @@ class Firewall:
         await self._change(commands)
 
     async def remove(self) -> None:
-        """Drop the packets of connections that the power cut ended but that the host's kernel still has open."""
+        """Block the connections of processes that a power cut killed. The host's kernel still has them open."""
         await self._change(orphans(_tcp_tables()))
 
     async def _change(self, commands: Iterable[str]) -> None:
@@ -158,7 +163,7 @@ class Firewall:
 
 
 def exists() -> bool:
-    """Return whether the table exists, or False if the kernel cannot list tables. Blocks."""
+    """Return whether the table exists, or False if the kernel cannot list tables."""
     try:
         return f"inet {TABLE}\n" in call("nft", "list", "tables")
     except (FileNotFoundError, RuntimeError):
@@ -166,7 +171,7 @@ def exists() -> bool:
 
 
 def clear() -> None:
-    """Delete the table of an earlier agent, if there is one. Blocks."""
+    """Delete the table that an earlier agent left behind, if there is one."""
     if exists():
         call("nft", "-f", "-", text=_DELETE)
 
@@ -239,7 +244,8 @@ def _spare(path: ManagementPath) -> str:
 
 def _cut_elements(verb: str, direction: str, addresses: Collection[str]) -> Iterator[str]:
     for address in sorted(addresses):
-        for name in (direction, f"probes_{direction}"):  # a set counts every match, so probes need their own
+        # A set counts every packet that matches it, so probes are matched against a separate set.
+        for name in (direction, f"probes_{direction}"):
             yield f"{verb} element inet {TABLE} {name}{ipaddress.ip_address(address).version} {{ {address} }}"
 
 

@@ -2,8 +2,8 @@
 
 The service creates the firewall, the fault injectors and the machine, which is a set of namespaces for one node.
 
-Hosts and clients find each other's addresses by connecting to the service's *probe port*. The service answers with
-the agent's identity and the caller's address, which the caller may not know if a router translates addresses.
+Hosts and clients find each other's addresses by connecting to the service's *probe port*. The service answers each
+such probe with the agent's identity and the caller's address. Behind NAT, the caller may not know its own address.
 
 The service also watches the ports of the system under test for foreign listeners, which are processes that are not
 part of the run. A command that was meant for the run's server could reach such a process and destroy its data.
@@ -50,7 +50,10 @@ async def listen(identity: str, port: int) -> asyncio.Server:
 
 
 async def locate(identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
-    """Map each address at which the agent `identity` answers to the source address that the agent saw."""
+    """Return the `addresses` at which the agent `identity` answers.
+
+    Each is mapped to the caller's own address, as that agent saw it.
+    """
     seen = await asyncio.gather(*(_seen_as(identity, address, port) for address in addresses))
     return {address: ours for address, ours in zip(addresses, seen, strict=True) if ours}
 
@@ -61,7 +64,7 @@ async def host_addresses() -> list[str]:
 
 
 def own_addresses(interfaces: list[dict[str, Any]]) -> list[str]:
-    """Return the addresses in the output of `ip -j address`, the short-lived ones last.
+    """Return the addresses in the output of `ip -j address`. Temporary and deprecated addresses come last.
 
     ip prints an empty object for each address that it filters out. A `dadfailed` address is used by another host.
     """
@@ -86,7 +89,7 @@ _SCAN_INTERVAL_S = 0.05
 _CPU_SHARE = 0.02
 """The largest fraction of a CPU that `PortWatch` may use. On a slow host, it polls less often."""
 
-# See sock_diag(7). /proc/net/tcp has the same data, but the kernel scans all connections to generate that file.
+# See sock_diag(7). Reading /proc/net/tcp would be slower, because that file also lists every connection.
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST, _LISTENING = 4, 20, 0x301, 1 << 10
 _REQUEST = struct.Struct("=IHH8xBB2xI48x")
 _HEADER = struct.Struct("=IH10xi")
@@ -120,7 +123,7 @@ class PortWatch:
             raise NodeError(conflict)
 
     async def watch(self, on_conflict: Callable[[str], None]) -> None:
-        """Poll until a foreign listener appears. `on_conflict` receives the error, even if `check` finds it."""
+        """Poll until a foreign listener appears. From now on, `check` also passes its error to `on_conflict`."""
         self._on_conflict = on_conflict
         with suppress(NodeError):
             while self._names:
@@ -162,7 +165,7 @@ class PortWatch:
                 self._verified.add(listener.inode)
             elif holder := _holder(listener, everyone):
                 yield listener, holder
-            # The owner is unknown: it belongs to another user, or it is one of our processes and is exiting.
+            # No owner was found. Either the owner is another user's process, or it is ours and is exiting.
             elif not own or os.geteuid() not in (0, listener.uid):
                 yield listener, f"a process of the user {listener.uid}"
 
@@ -227,7 +230,7 @@ class MachineSpec(TypedDict):
     clients: str
     """The clients' address, as this host sees it."""
     device: str
-    """The block device for a disk that supports faults, or `mapped_disk.LOOP`. Empty for a plain image file."""
+    """The block device on which to inject disk faults, or `mapped_disk.LOOP`. If empty, an image file is used."""
     disk_mb: int
     log_limit_mb: int
 
@@ -240,13 +243,13 @@ class MachineFacts(TypedDict):
     missing: dict[str, str]
     """The capabilities that the machine lacks, each with the reason."""
     exposed: str
-    """Why outside hosts can connect to the machine. Empty if they cannot."""
+    """Why the firewall cannot block connections from outside the cluster. Empty if it blocks them."""
 
 
 class HostService:
     """Everything that the harness can call on a remote host. All files go below the agent's `directory`.
 
-    `machine`, `ports` and `injectors` exist after `create`.
+    The attributes `machine`, `ports` and `injectors` exist only after `create` has been called.
     """
 
     machine: MachineService
@@ -270,11 +273,11 @@ class HostService:
         return {"identity": self._identity, "addresses": addresses, "kernel": self._boot_id}
 
     async def clock(self) -> tuple[int, str]:
-        """Return the monotonic clock in ns, and the boot id that it belongs to."""
+        """Return the monotonic clock in ns, and the host's boot id. A reboot resets that clock."""
         return time.monotonic_ns(), self._boot_id
 
     async def locate(self, identity: str, addresses: Sequence[str], port: int) -> Mapping[str, str]:
-        """Find the addresses at which another host answers this host; see the function `locate`."""
+        """Find the addresses at which this host can reach another host; see the function `locate`."""
         return await locate(identity, addresses, port)
 
     async def reach(self, address: str, port: int, *, timeout_s: float) -> bool:
@@ -361,7 +364,7 @@ class HostService:
         directory = self._directory / "machine"
         if device and os.geteuid() == 0:
             return MappedDisk(directory, device, size_mb), missing_capabilities(None)
-        # Checked now, because running out of space later would look like a disk fault.
+        # Check the free space in advance, because running out of space later would look like a disk fault.
         if (free_bytes := shutil.disk_usage(self._directory).free) < size_mb << 20:
             raise NodeError(
                 f"{self._directory} has {free_bytes >> 20} MiB free, and {size_mb} MiB are needed: "
@@ -383,9 +386,9 @@ class HostService:
 
 
 def limit_output(emit: Emit, limit_mb: int) -> Emit:
-    """Wrap `emit` so that each output stream ends after the chunk that exceeds the limit.
+    """Wrap `emit` so that it drops a process's further output once a stream has exceeded `limit_mb`.
 
-    The harness would discard further output, and output that is waiting to be sent uses this host's memory.
+    The harness would discard that output anyway, and it would use this host's memory while waiting to be sent.
     """
     sent = Counter[tuple[int, int]]()
 

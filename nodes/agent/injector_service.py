@@ -20,7 +20,8 @@ Ts = TypeVarTuple("Ts")
 class Injectors:
     """Injects faults from a worker thread, one call at a time. The methods raise NodeError.
 
-    `directory` holds Acked's files on the host. Packet faults spare the harness's SSH connections, `management`.
+    `directory` holds Acked's files on the host. `management` lists the harness's SSH connections, which are exempt
+    from packet faults.
     """
 
     def __init__(
@@ -32,7 +33,7 @@ class Injectors:
         self._interfaces: Collection[str] = ()
 
     async def prepare(self, address: str, everyone: Collection[str]) -> dict[str, str]:
-        """Find the interfaces that lead to the cluster; return the capabilities that this host lacks, and why."""
+        """Find the network interfaces that lead to the cluster. Return each missing capability with the reason."""
         if os.geteuid() != 0:
             return {
                 "TrafficShaper": "an ordinary user cannot shape traffic: log in as root, or allow sudo",
@@ -48,7 +49,7 @@ class Injectors:
         return {capability: why for capability, why in reasons.items() if why}
 
     async def shape(self, links: Sequence[ShapedLink]) -> None:
-        """Apply packet faults, such as delay or loss, to exactly these links from now on."""
+        """Replace the current packet faults, such as delay or loss, with those of `links`."""
         await self._run(netem.change, self._interfaces, links, list(self._management))
 
     async def packet_counts(self, links: Sequence[ShapedLink]) -> list[dict[str, int]]:
@@ -56,7 +57,7 @@ class Injectors:
         return await self._run(netem.counts, self._interfaces, links)
 
     async def read_clocks(self) -> dict[str, int]:
-        """Return the fields of a `ClockReading`."""
+        """Return the current values of the monotonic clock and the wall clock."""
         return await self._run(lambda: {"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()})
 
     async def jump_clock(self, by_ns: int) -> None:
@@ -64,7 +65,7 @@ class Injectors:
         await self._run(clock.jump, self._directory, by_ns)
 
     async def drift_clocks(self, ppm: int) -> None:
-        """Set the total drift of the clocks."""
+        """Make the clocks run `ppm` parts per million faster than they did before any fault."""
         await self._run(clock.drift, self._directory, ppm)
 
     async def break_disk(self, key: str, fault: str, amount: int) -> None:
@@ -96,7 +97,7 @@ class Injectors:
         return outcome
 
     def close(self) -> None:
-        """Undo all faults. The machine must be off. Blocks."""
+        """Undo all faults. The machine must be off. This call blocks."""
         if os.geteuid() == 0:
             netem.clear()
             clock.restore(self._directory)
@@ -113,5 +114,5 @@ class Injectors:
     @property
     def _disk(self) -> MappedDisk:
         if not isinstance(self._machine.disk, MappedDisk):
-            raise NodeError("its disk is not a block device, so it does not support disk faults")
+            raise NodeError("the machine's disk is not a block device, so it does not support disk faults")
         return self._machine.disk

@@ -1,8 +1,8 @@
 """Makes the host's clocks jump or drift, and restores them afterwards.
 
 The original state is saved in a file before the first change, so that it can be restored even if this process is
-killed. The state is measured against CLOCK_MONOTONIC_RAW, which no adjustment affects. Time services such as ntpd
-are paused until the clocks are restored.
+killed. The wall clock is saved as an offset from CLOCK_MONOTONIC_RAW, which no adjustment affects. Time services
+such as ntpd are paused until the clocks are restored.
 """
 
 import ctypes
@@ -26,9 +26,9 @@ _MODES_AT, _FREQ_AT, _TICK_AT, _SIZE = 0, 16, 88, 208
 """Offsets in struct timex, and its size, on 64-bit machines."""
 
 _TOLERANCE_NS = 10_000_000
-"""A smaller error may be the clock's natural drift, and is not corrected."""
+"""The wall clock is not restored if its error is smaller than this, because that may be natural drift."""
 _TIME_SERVICES = frozenset({"chronyd", "ntpd", "openntpd", "systemd-timesyn", "phc2sys"})
-"""The kernel truncates process names to 15 characters."""
+"""The process names of time services. The kernel truncates such names to 15 characters."""
 _INITIAL = {"pid": 0xEFFF_FFFC, "uts": 0xEFFF_FFFE, "user": 0xEFFF_FFFD, "time": 0xEFFF_FFFA}
 """The inode numbers of the initial namespaces (include/linux/proc_ns.h)."""
 _CAP_SYS_TIME = 25
@@ -73,7 +73,7 @@ def drift(directory: Path, ppm: int) -> None:
 
 
 def restore(directory: Path) -> None:
-    """Restore the state saved in `directory`, if any. After a reboot, the clocks are already right."""
+    """Restore the state saved in `directory`, if any. The state is discarded if the host has rebooted since."""
     file = directory / SAVED
     if not file.exists():
         return
@@ -89,7 +89,7 @@ def restore(directory: Path) -> None:
 
 def _save(directory: Path) -> None:
     if not (directory / SAVED).exists():
-        new = directory / f"{SAVED}.new"  # a full disk must leave no file, rather than an empty one
+        new = directory / f"{SAVED}.new"  # renamed later, so that a full disk cannot leave SAVED empty
         new.write_text(json.dumps({"kernel": boot_id(), "ahead_ns": _ahead_ns(), "speed": _speed()}))
         new.replace(directory / SAVED)
     _signal_time_services(signal.SIGSTOP)

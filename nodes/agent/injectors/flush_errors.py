@@ -29,7 +29,7 @@ class FlushErrorWatch:
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="watch for a flush error", daemon=True)
         self.failed_flushes = 0
-        # The flush may report an error that an earlier fault caused.
+        # Ignore errors, because this flush may report one that an earlier fault caused.
         with suppress(OSError), kernel.opened(Path(directory)) as fd:
             kernel.flush_file_system(fd)
         begin(errno.EIO)

@@ -1,7 +1,7 @@
 """A disk that supports faults: ext4 on a device-mapper device, which is stacked on a block device.
 
-A fault is injected by replacing the device-mapper table. A power cut ends all faults. Afterwards the disk contains
-the flushed data. The exception is the fault `lying flush`, under which flushes succeed but make nothing durable.
+A fault is injected by replacing the device-mapper table. A power cut ends all faults, and flushed data survives
+it. However, during the fault `lying flush`, flushes succeed but make nothing durable.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ LOOP = "loop"
 _MERGE_S = 60.0
 
 SHARED = frozenset({"slow", "full"})
-"""The faults that may be injected again while they are active. No other overlap of faults is allowed."""
+"""The faults that may overlap with another injection of the same fault. No other faults may overlap."""
 
 
 class ActiveFault(NamedTuple):
@@ -74,11 +74,11 @@ class MappedDisk:
             return None  # another fault is using the device-mapper table
         writes = not mapper.needs_flushes(str(mapper.PATH))
         if not self._stalling:
-            delay_ms = 2000 * LONGEST_STALL_S  # twice the limit, because this host's clock may run fast
+            delay_ms = 2000 * LONGEST_STALL_S  # doubled, because a clock fault may speed up this host
             mapper.exchange(mapper.stalling(self._device, self._sectors, delay_ms, writes=writes))
             self._stalling = True
         return (
-            "This disk can make a write durable without a flush, so direct writes waited too"
+            "This disk can make a write durable without a flush, so direct writes were stalled too"
             if writes
             else ""
         )
@@ -91,14 +91,14 @@ class MappedDisk:
     def lose_power(self, root: Path) -> None:
         self.release()
         with kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
-            # If the disk is not mounted yet, this would shut down the host's file system.
+            # If the disk is not mounted yet, `stop_ext4` would shut down the host's file system.
             if os.fstat(fd).st_dev != self.directory.stat().st_dev:
                 kernel.stop_ext4(fd)
 
     async def wait_until_released(self) -> None:
         await asyncio.to_thread(self.release)  # `lose_power` was not called if PID 1 crashed
         await asyncio.to_thread(_await_release)
-        # Writes are discarded only after the unmount, so that no process sees them disappear.
+        # Cached writes are discarded only after the unmount, so that no process sees them disappear.
         if self._cache.active:
             await asyncio.to_thread(self._cache.lose, self._sectors)
         await asyncio.to_thread(self._reset)
@@ -203,7 +203,9 @@ class MappedDisk:
         end = time.monotonic() + _MERGE_S
         while _snapshot_sectors():
             if time.monotonic() > end:
-                raise NodeError(f"the withheld writes have not reached the disk after {_MERGE_S:g} s")
+                raise NodeError(
+                    f"the writes that were kept in memory have not reached the disk after {_MERGE_S:g} s"
+                )
             time.sleep(0.02)
         mapper.exchange(mapper.linear(self._device, self._sectors))
         self._memory.forget()
@@ -249,9 +251,9 @@ def check() -> str:
 
 
 def unblock() -> None:
-    """Fail all I/O on a disk left by a crashed run, because a process in a stalled flush cannot be killed.
+    """Make all I/O fail on a disk that a crashed run left stalled, so that the waiting processes can be killed.
 
-    Only a device with a `delay` target is changed. Any other device with this name may belong to the host.
+    The device is changed only if its table has a `delay` target. Otherwise Acked may not have created it.
     """
     if mapper.PATH.exists() and "delay" in mapper.status().split():
         mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))
@@ -286,7 +288,9 @@ def _await_release() -> None:
     end = time.monotonic() + RELEASE_S
     while mapper.PATH.exists() and mapper.opened():
         if time.monotonic() > end:
-            raise NodeError(f"{mapper.PATH} is still in use {RELEASE_S:g} s after the machine went off")
+            raise NodeError(
+                f"{mapper.PATH} is still in use {RELEASE_S:g} s after the machine was switched off"
+            )
         time.sleep(0.01)
 
 

@@ -13,7 +13,7 @@ from nodes.agent.linux.disk import loop_devices
 from nodes.agent.linux.programs import call
 
 NAME = "acked"
-"""The device that carries the file system."""
+"""The name of the mapped device that contains the file system."""
 
 
 def path_of(name: str) -> Path:
@@ -53,12 +53,12 @@ def stalling(device: str, sectors: int, delay_ms: int, *, writes: bool) -> str:
 
 
 def failing(device: str, sectors: int, spared: Range) -> str:
-    """Return a table that fails all writes outside the range `spared`. Its dm-flakey target is always down."""
+    """Return a table that fails all writes outside the range `spared`."""
     return _around(device, sectors, spared, f"flakey {device} {{start}} 0 1 1 error_writes")
 
 
 def lying(device: str, sectors: int, memory: str) -> str:
-    """Return a table that diverts all writes to a snapshot on `memory`, where reads find them."""
+    """Return a table that diverts all writes to a snapshot on the device `memory`. Reads still see them."""
     return f"0 {sectors} snapshot {device} {memory} P 8\n"
 
 
@@ -101,7 +101,7 @@ def sectors_of(device: str) -> int:
 
 
 def create(table: str, name: str = NAME) -> None:
-    """Make a device. With `--verifyudev`, dmsetup makes the device's file itself on a host without udev."""
+    """Create a mapped device. `--verifyudev` makes dmsetup create the device file if the host has no udev."""
     call("dmsetup", "create", "--verifyudev", name, text=table)
 
 

@@ -1,10 +1,12 @@
 """Delays, drops, duplicates and throttles packets with the kernel's netem.
 
-A link is one direction of the traffic with one peer. Filters on the host's interfaces redirect each link's packets
-through a virtual device (ifb) with a netem queue. Incoming packets are shaped before the network stack sees them,
-so TCP reacts as it would to a real network. Outgoing packets are shaped only on links to the clients.
+A link is the traffic in one direction between this host and one peer. Filters on the host's interfaces redirect
+each link's packets through a virtual device (ifb) with a netem queue. Incoming packets are shaped before the
+network stack sees them, so TCP reacts as it would to a real network. Outgoing packets are shaped only on links to
+the clients.
 
-Each link has its own device, because newer kernels reject a duplicating netem on a device with another netem.
+Each link has its own device, because newer kernels do not let a netem queue that duplicates packets share a device
+with another netem queue.
 """
 
 import ipaddress
@@ -26,7 +28,7 @@ _LIMIT = 10_000
 _COUNTERS = (("sent", "packets"), ("lost", "drops"), ("held", "qlen"))
 _HOOKS = ("ingress", "clsact")
 _COOKIE = "cookie acced0"
-"""Identifies Acked's filters, even after their devices are gone."""
+"""A tag that identifies Acked's filters, even after the devices to which they redirect are gone."""
 
 
 ShapedLink = tuple[Sequence[str], bool, str]
@@ -55,7 +57,7 @@ def qdisc(faults: Mapping[str, Any]) -> str:
 def tc_batch(
     interfaces: Iterable[str], links: Sequence[ShapedLink], spared_paths: Collection[tuple[str, int]] = ()
 ) -> str:
-    """Return the `tc` commands that shape `links`. `spared_paths` are (remote address, local port) pairs."""
+    """Return the `tc` commands that shape `links`. `spared_paths` lists exempt (peer, local port) pairs."""
     if not links:
         return ""
     commands = [f"qdisc add dev {_device(number)} root {queue}" for number, (_, _, queue) in enumerate(links)]
@@ -110,7 +112,7 @@ def _source(peer: str) -> str:
 
 
 def why_not(interfaces: Iterable[str]) -> str | None:
-    """Try netem on a temporary device. Return why these interfaces cannot be shaped, or None."""
+    """Return why packets on these interfaces cannot be shaped, or None. This tests netem on a temporary device."""
     try:
         for nic in interfaces:
             for queue in json.loads(call("tc", "-json", "qdisc", "show", "dev", nic)):
@@ -144,12 +146,12 @@ def leftovers() -> list[str]:
 def change(
     interfaces: Iterable[str], links: Sequence[ShapedLink], spared_paths: Collection[tuple[str, int]]
 ) -> None:
-    """Shape exactly these links. Packets that wait in the old queues are lost."""
+    """Replace all packet faults with those of `links`. Packets that are waiting in the old queues are lost."""
     clear()
     for number in range(len(links)):
         call("ip", "link", "add", _device(number), "type", "ifb")
         if Path("/proc/net/if_inet6").exists():
-            # With an IPv6 address the device would solicit routers, and those packets would count as duplicates.
+            # With an IPv6 address, the device would send router solicitations, which would look like duplicates.
             call("ip", "link", "set", _device(number), "addrgenmode", "none")
         call("ip", "link", "set", _device(number), "up")
     if links:
@@ -184,7 +186,7 @@ def _device(number: int) -> str:
 
 
 def _family(address: str) -> tuple[str, str, int]:
-    """Return the protocol name for a filter, the one for a match, and the length of the address in bits."""
+    """Return the IP version as tc's `protocol` and `match` clauses spell it, and the address length in bits."""
     parsed = ipaddress.ip_address(address)
     return ("ip", "ip", 32) if parsed.version == 4 else ("ipv6", "ip6", 128)
 

@@ -16,7 +16,7 @@ _PROBE = ".acked-probe"
 
 
 def fill(directory: Path, free_bytes: int | None) -> None:
-    """Size the filler file so that only `free_bytes` stay free. None removes the file.
+    """Resize the filler file so that only `free_bytes` stay free. If `free_bytes` is None, remove the file.
 
     The file's blocks are allocated but never written, so this is quick and takes no room on the host.
     """
@@ -42,7 +42,7 @@ def fill(directory: Path, free_bytes: int | None) -> None:
 def probe(directory: Path) -> dict[str, Any]:
     """Write, flush and remove a small file. Return any error, whether the disk is full, and the flush time.
 
-    On a full disk, this overwrites the start of the filler file instead.
+    If the disk is too full for a new file, the start of the filler file is overwritten and flushed instead.
     """
     error, took_ns = _write(directory / _PROBE, "wb")
     with suppress(OSError):
@@ -56,7 +56,7 @@ def probe(directory: Path) -> dict[str, Any]:
 class TrialFlush(threading.Thread):
     """Flushes a temporary file in `directory`, to test whether flushes are stalled.
 
-    It has its own thread, because stalled flushes could exhaust a thread pool.
+    Each test has its own thread, because stalled flushes could exhaust a thread pool.
     """
 
     def __init__(self, directory: Path) -> None:

@@ -1,8 +1,8 @@
 """Emulates a volatile write cache in front of a disk, so that a power cut loses all writes after the last flush.
 
 While the cache is active, dm-snapshot diverts all writes to memory, and dm-log-writes logs them, also in memory.
-After a power cut, the log is replayed on the disk up to its last flush. That is exactly what a real disk must
-keep, because the log records each flush after all writes that had completed when the flush began.
+After a power cut, the log is replayed on the disk up to the last flush. The log records a flush after all writes
+that had completed when the flush began, so the replay keeps exactly the writes that a real disk must keep.
 
 The log's format is defined in drivers/md/dm-log-writes.c. A superblock comes first. Each entry then takes one
 sector, which is followed by the entry's data.
@@ -19,11 +19,11 @@ from nodes.agent.injectors.mapper import SECTOR, MemoryDevice
 from nodes.agent.linux.extents import BLOCK, BlockDevice
 
 BASE = "acked-base"
-"""The snapshot device below the logging device."""
+"""The name of the dm-snapshot device, on which the dm-log-writes device is stacked."""
 
 
 class VolatileCache:
-    """The cache of the disk `device`. Its memory is mounted below `directory`."""
+    """A write cache for the disk `device`. The cached data is kept in tmpfs mounts below `directory`."""
 
     def __init__(self, directory: Path, device: str) -> None:
         self._device = device

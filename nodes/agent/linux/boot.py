@@ -34,7 +34,7 @@ _MESSAGE_BYTES = 1 << 16
 
 
 class Child(NamedTuple):
-    """A child of the machine's PID 1: its pid inside the machine, and its exit status (negative for a signal)."""
+    """A child of the machine's PID 1, with its pid inside the machine. A negative exit `status` is a signal."""
 
     pid: int
     status: asyncio.Future[int]
@@ -43,8 +43,8 @@ class Child(NamedTuple):
 class Boot:
     """A running machine, seen from its host.
 
-    `pid` is the pid that the machine's PID 1 has on the host, and `root` is the host path of the machine's root.
-    `pid_namespace` is the inode of its PID namespace, and `network` is a descriptor of its network namespace.
+    `pid` is the host's process id for the machine's PID 1, and `root` is the host's path to the machine's root.
+    `pid_namespace` is the inode of the PID namespace, and `network` is a file descriptor of the network namespace.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class Boot:
         return self._control.fileno() >= 0
 
     async def spawn(self, argv: Sequence[str], env: Mapping[str, str], stdio: tuple[int, int, int]) -> Child:
-        """Start a process in a new group; raises NodeError. If the caller is cancelled, the process is killed.
+        """Start a process in a new process group; raises NodeError. Cancelling this call kills the process.
 
         The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG and `env`.
         """
@@ -107,12 +107,12 @@ class Boot:
         self._disconnect()
 
     def off_error(self) -> NodeError:
-        """Return the error for a request that comes after the end of this boot."""
+        """Return the error to raise for a request that arrives after the machine has stopped."""
         return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 exited'}")
 
     async def _spawn(self, argv: list[str], env: dict[str, str], fds: Sequence[int]) -> Child:
         number = next(self._ids)
-        # Registered before the request, because the process may exit before the reply is read.
+        # Register the future before sending the request, because the process may exit before the reply is read.
         self._exits[number] = status = asyncio.get_running_loop().create_future()
         try:
             reply = await self._request(number, {"argv": argv, "env": env}, fds)
@@ -221,7 +221,7 @@ _SHOWN_CHARACTERS = 200
 
 
 class OutputPipe:
-    """A pipe that the event loop reads. `on_data` receives each chunk, and an empty one when the pipe closes.
+    """A pipe that the event loop reads. `on_data` receives each chunk, and an empty chunk when the pipe closes.
 
     The reader is outside the machine, so output that was written before a power cut still arrives.
     """
@@ -231,7 +231,7 @@ class OutputPipe:
         self._on_data = on_data
         self._read_end, self.write_end = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._read_end, False)
-        # A large buffer keeps a busy reader from slowing down the system under test.
+        # With a large buffer, the system under test does not block on its output while the reader is busy.
         with suppress(PermissionError):  # the user's quota of pipe memory is used up; keep the default size
             fcntl.fcntl(self.write_end, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
         self._loop = asyncio.get_running_loop()
@@ -267,7 +267,7 @@ async def spawn(
 ) -> Child:
     """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
     try:
-        # Unlike a pipe, a memory file does not need a task that writes to it.
+        # Pass the input in a memory file, because a pipe would need a separate task to feed it.
         with open(kernel.memory_file() if stdin else os.devnull, "w+b") as source:  # noqa: ASYNC230, PTH123
             source.write(stdin)
             source.flush()

@@ -2,12 +2,12 @@
 
 `Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
 page cache and journal, so O_DSYNC, renames and the fsync of directories behave exactly as on hardware. It needs
-root. An ordinary user gets a `DirectoryDisk`, which can be wiped but never loses unflushed data.
+root privileges. Other users get a `DirectoryDisk`, which can be wiped but never loses unflushed data.
 
 On real hardware, some unflushed sectors survive a power cut, because the kernel may write dirty pages at any time.
-To imitate such torn writes, `unflushed` finds the sectors that differ between the page cache and the disk just
-before the power cut, and `write` puts a random subset on the disk afterwards. Data without allocated blocks is
-always lost, and so are unflushed directory entries.
+Three functions imitate such torn writes. Just before the power cut, `unflushed` finds the sectors that differ
+between the page cache and the disk, and `draw` chooses a random subset. Afterwards, `write` puts that subset on
+the disk. Data without allocated blocks is always lost, and so are unflushed directory entries.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ class DataDisk(Protocol):
         """Read an identifier from the disk that changes with each `format`."""
 
     def raw(self) -> AbstractContextManager[BlockDevice]:
-        """Open the blocks beneath the file system; raises NodeError if the disk has none."""
+        """Open the disk for raw block access; raises NodeError if the disk is a plain directory."""
 
 
 @runtime_checkable
@@ -63,11 +63,11 @@ class WatchingDisk(Protocol):
     """A `DataDisk` that observes the processes of its machine."""
 
     def watch(self, init: int) -> None:
-        """Observe the new PID 1 of the machine, and the processes that it starts from now on. May block."""
+        """Observe the machine's new PID 1, whose pid is `init`, and the processes that it starts. May block."""
 
 
 LONGEST_STALL_S = 300
-"""A disk may complete a flush that it has stalled for longer than this, so that nothing hangs forever."""
+"""A disk may end the stall of a flush after this many seconds, so that nothing hangs forever."""
 
 
 @runtime_checkable
@@ -87,17 +87,17 @@ class StallingDisk(Protocol):
 class Ext4Disk:
     """A `DataDisk` in an image file in `directory`, mounted on `directory/disk`.
 
-    If the random source `draws` is given, some unflushed sectors may survive a power cut. Only the used part of
-    `size_mb` takes space on the host.
+    If the random number generator `draws` is given, some unflushed sectors may survive a power cut. The image is
+    sparse, so only its used blocks take space on the host.
     """
 
     def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
         self.directory = directory / "disk"
-        # The name is unique, because the kernel identifies images by path and containers may use the same paths.
-        # An existing image is reused, because it holds the data from before a power cut of the host.
+        # An existing image holds the data from before a power cut of the host, so it is reused. A new image gets a
+        # unique name, because loop devices are looked up by image path, and containers may use the same paths.
         self.image = next(directory.glob("disk-*.img"), directory / f"disk-{uuid.uuid4().hex[:8]}.img")
         self._backing = self.image
-        """The file under the loop device."""
+        """The backing file of the loop device."""
         self._size_bytes = size_mb << 20
         self._draws = draws
         self._surviving_writes: list[Sector] = []
@@ -118,7 +118,7 @@ class Ext4Disk:
         script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", fix=fix)
         if _dev_is_complete():
             return script
-        # A container's /dev is a copy, which lacks the loop devices that the kernel makes on demand.
+        # A container's /dev is a static copy, which lacks the loop devices that the kernel creates on demand.
         return f"mount -t devtmpfs devtmpfs /dev\n{script}\numount --lazy /dev"
 
     def lose_power(self, root: Path) -> None:
@@ -126,7 +126,7 @@ class Ext4Disk:
         with kernel.opened(mounted, os.O_DIRECTORY) as fd:
             device = os.fstat(fd).st_dev
             if device == self.directory.stat().st_dev:
-                return  # not mounted yet, so this would shut down the host's file system
+                return  # the disk is not mounted yet, so `stop_ext4` would shut down the host's file system
             backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
             if backing != str(self._backing):
                 raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
@@ -139,7 +139,9 @@ class Ext4Disk:
         deadline = time.monotonic() + RELEASE_S
         while str(self._backing) in loop_devices().values():  # the loop device is the last thing to be freed
             if time.monotonic() > deadline:
-                raise NodeError(f"{self.image} is still in use {RELEASE_S:g} s after the machine went off")
+                raise NodeError(
+                    f"{self.image} is still in use {RELEASE_S:g} s after the machine was switched off"
+                )
             await asyncio.sleep(0.001)
         await asyncio.to_thread(self._settle)
 
@@ -194,7 +196,7 @@ def make_ext4(device: Path, *, zeroed: bool) -> None:
 
 
 def mount_ext4(device: Path, directory: Path, options: str, *, fix: str = "") -> str:
-    """Return shell commands that mount a file system and remove lost+found, which some databases refuse.
+    """Return shell commands that mount a file system and remove lost+found, which some databases do not tolerate.
 
     The commands also remove the `FILLER` file, because a power cut ends all disk faults, including a full disk. If
     the mount fails, they print one line with the error of mount(8) and the advice `fix`.
@@ -249,7 +251,7 @@ SECTOR = 512
 """The unit that a disk writes atomically, in bytes."""
 
 RECENT_S = 120.0
-"""Files unmodified for this long have no unflushed data, because the kernel writes pages back after 30 s."""
+"""A file that has not changed for this long has no unflushed data, because Linux writes pages back after 30 s."""
 
 
 class Sector(NamedTuple):
@@ -261,7 +263,7 @@ class Sector(NamedTuple):
 
 
 def unflushed(directory: Path, disk: BlockDevice) -> list[list[Sector]]:
-    """Return the unflushed sectors of each file below a directory, in file order. Blocks."""
+    """Return the unflushed sectors of each file below a directory, ordered by their offset in the file."""
     recent, found = time.time() - RECENT_S, []
     for path in extents.files(directory):
         with suppress(FileNotFoundError):  # an unlink was under way
@@ -287,7 +289,7 @@ def draw(files: Iterable[list[Sector]], draws: Draws) -> list[Sector]:
 
 
 def write(sectors: Iterable[Sector], disk: BlockDevice) -> None:
-    """Write sectors to the disk, except those that changed there since `unflushed` read them. Blocks."""
+    """Write sectors to the disk, except those that changed on the disk since `unflushed` read them."""
     for sector in sectors:
         place = sector.physical % BLOCK
         block = disk.read(sector.physical - place)

@@ -41,7 +41,7 @@ class FileBlock(NamedTuple):
 
 
 class BlockDevice:
-    """A device or an image file, accessed by block beneath its file system. `direct` bypasses the page cache."""
+    """Reads and writes raw blocks of a device or an image file. `direct` bypasses the page cache."""
 
     def __init__(self, path: Path, *, direct: bool = True) -> None:
         self._fd = os.open(path, os.O_RDWR | (os.O_DIRECT if direct else 0))
@@ -51,7 +51,7 @@ class BlockDevice:
         """Return the block at a byte offset."""
         try:
             os.preadv(self._fd, [self._buffer], physical)
-        except OSError:  # the kernel reports an earlier failed write-back once, to the next reader
+        except OSError:  # retry, because a read may report the error of an earlier write-back, but only once
             os.preadv(self._fd, [self._buffer], physical)
         return self._buffer[:]
 
@@ -131,11 +131,11 @@ class _Piece(NamedTuple):
 
 
 def rot(directory: Path, disk: BlockDevice, bits: int, below: Callable[[int], int]) -> int:
-    """Flip bits in the files below `directory`, and return how many flips are visible to readers. Blocks.
+    """Flip `bits` random bits in the files below `directory`, and return how many were flipped. This call blocks.
 
-    `below(n)` returns a random number below n. Every durable bit is equally likely. If a flip is not visible, for
-    example because the file was deleted meanwhile, another bit is chosen. A result of 0 therefore means that there
-    is no durable data. Raises OSError if the files change too fast.
+    `below(n)` must return a random number less than n. If readers cannot see a flip, for example because the file
+    was just deleted, another bit is flipped instead. The result is 0 only if the files have no data on the disk.
+    Raises OSError if the files change too fast.
     """
     flipped = 0
     for _ in range(_ATTEMPTS):

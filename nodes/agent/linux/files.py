@@ -29,7 +29,10 @@ T = TypeVar("T")
 
 
 class MachineFiles:
-    """The files of the machine `name`, by absolute path. `root` returns the machine's root. Raises NodeError."""
+    """Accesses the files of the machine `name` by their absolute paths. The methods raise NodeError.
+
+    `root` is a function that returns the host's path to the machine's root directory.
+    """
 
     def __init__(self, name: str, root: Callable[[], Path]) -> None:
         self._name = name
@@ -42,7 +45,7 @@ class MachineFiles:
         return False
 
     async def put(self, source: str, remote: str) -> None:
-        """Copy a file of the host to the machine, with its permissions. A failed copy changes nothing.
+        """Copy a file from the host to the machine, with its permissions. A failed copy changes nothing.
 
         The copy and any new directories are flushed, so that they survive a later power cut.
         """
@@ -56,7 +59,7 @@ class MachineFiles:
     async def walk(self, remote: str) -> list[dict[str, Any]]:
         """List a file, or a directory and all directories and regular files below it, parents first.
 
-        Each entry has `path` (the parts below `remote`), `mode` (as in stat(2)) and `modified_ns`.
+        Each entry has `path` (the components of its path below `remote`), `mode` (see stat(2)) and `modified_ns`.
         """
         return await self._in_thread(_walk, remote)
 
@@ -153,7 +156,7 @@ def _read(root: Path, remote: str, parts: Sequence[str], offset: int) -> tuple[i
 
 @contextmanager
 def _resolve(root: Path, path: str, *, links: bool = True) -> Iterator[Path]:
-    """Resolve `path` as if `root` were the root directory, and yield a path that stays pinned to the result."""
+    """Resolve `path` as if `root` were the root directory. Yield a /proc/self/fd path to the result."""
     with kernel.opened(root, os.O_PATH) as top:
         fd = kernel.open_in_root(top, path, links=links)
     try:
@@ -192,6 +195,6 @@ def privilege_advice() -> str:
 
 
 def mount_script(directory: Path, point: str = MOUNT_POINT) -> str:
-    """Return shell commands that mount `directory` on `point`. They are empty without full root privileges."""
+    """Return shell commands that mount `directory` on `point`. Without full root privileges, return ""."""
     source = shlex.quote(str(directory))
     return "" if why_not() else f"chmod 711 {source}\nmkdir -p {point}\nmount --bind {source} {point}"

@@ -219,7 +219,7 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     result, trials = verify(tmp_path, {})
     assert (result.verdict, trials, result.configuration.snippet) == (Verdict.PASSED, [], None)
     for words in (
-        "No run showed that.",
+        "No run showed this problem.",
         "fsync = off",
         "Untried fix: full_page_writes = on",
         "postgresql.auto.conf",

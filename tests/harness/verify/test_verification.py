@@ -37,8 +37,12 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
     ("system", "column", "why"),
     [
         (FailoverSystem(Failover.MANUAL), "primary-restarts primary-destroyed", NO_PROMOTION),
-        (Promotable(Failover.MANUAL), "none", "no fault caused one: add --scenario primary-destroyed"),
-        (FailoverSystem(Failover.AUTOMATIC), "none", "no fault caused one: add --scenario primary-destroyed"),
+        (Promotable(Failover.MANUAL), "none", "no fault caused a failover: add --scenario primary-destroyed"),
+        (
+            FailoverSystem(Failover.AUTOMATIC),
+            "none",
+            "no fault caused a failover: add --scenario primary-destroyed",
+        ),
         (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
     ],
 )

@@ -132,7 +132,7 @@ def test_named_fault_scenarios_and_faults_replace_the_default_test_cases(
             Plan(examples=("async-tale",)),
             "--scenario async-tale: unknown scenario; did you mean 'async-tail'",
         ),
-        (Plan(scenarios=(OWN, OWN)), "two scenarios are called mine"),
+        (Plan(scenarios=(OWN, OWN)), "two scenarios are named mine"),
         (
             Plan(fault_scenarios=("replica-lags",), nodes=2),
             ".*replica-lags cannot run: it needs 3 nodes with data",

@@ -44,9 +44,11 @@ _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
 
 
 class _Options(Options, frozen=True, kw_only=True):
-    start: Annotated[list[str | int], Meta(min_length=1, description="the command of one node")]
-    client: Annotated[list[str | int], Meta(min_length=1, description="the command of the client program")]
-    modes: Annotated[list[str], Meta(min_length=1, description="the modes that the system has")]
+    start: Annotated[list[str | int], Meta(min_length=1, description="the command that starts a node")]
+    client: Annotated[
+        list[str | int], Meta(min_length=1, description="the command that starts the client program")
+    ]
+    modes: Annotated[list[str], Meta(min_length=1, description="the supported replication modes")]
     ports: Annotated[dict[str, Any], Meta(description="all TCP ports of a node, by name")]
     timeouts: Annotated[
         dict[str, _Seconds],
@@ -56,15 +58,15 @@ class _Options(Options, frozen=True, kw_only=True):
     requests: Annotated[
         Sequence[str], Meta(description="the optional requests that the client program answers")
     ] = ()
-    member: Annotated[str, Meta(description="how `{members}` lists one node")] = "{host}"
+    member: Annotated[str, Meta(description="the template for each node in `{members}`")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
     disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = System.disk_mb
     key_bytes: Annotated[int, Meta(ge=0, description="the length to which `disk-fills` may pad keys")] = 0
-    directory: Annotated[str, Meta(description="where `./` starts; relative to the system's file")] = "."
+    directory: Annotated[str, Meta(description="the base of `./` paths, relative to this YAML file")] = "."
 
 
 class _Guarantees(Options, frozen=True):
-    """The setting `contract`: arguments of `contract_for`, and fields of `FailoverRules` and `ReadRules`."""
+    """The `contract` section of the YAML file."""
 
     failover: Literal["automatic", "manual"]
     k: Annotated[int, Meta(ge=1)] = 1
@@ -146,7 +148,7 @@ class ProgramSystem(System):
                     await output_of(machine, "chmod", "u+x", copy)
 
     async def start(self, machine: Machine) -> None:
-        """Start the server. On a restart, first send `rejoin`, whose answer may add command-line arguments."""
+        """Start the server. Before a restart, the optional `rejoin` request can supply extra arguments."""
         own = self._placeholders_of(machine)
         blank = not await machine.exists(own["directory"])
         if stale := machine.name in self._replaced and machine.name in self.pinned and not blank:
@@ -249,7 +251,7 @@ class ProgramSystem(System):
         }
 
     def _path(self, word: str, machine: Machine | None = None) -> str:
-        """Resolve a `./` or `../` path on `machine`, or on this host by default. Other words are unchanged."""
+        """Resolve a `./` or `../` path on `machine` (default: this host). Return any other argument unchanged."""
         if not word.startswith(("./", "../")):
             return word
         if isinstance(machine, OwnFiles):

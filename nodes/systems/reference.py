@@ -57,7 +57,7 @@ from nodes.systems import own_code, planting
 from nodes.systems.own_code import ConnectionPool
 
 _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
-"""Alternative pairs of lease and election timeout: fast, almost equal, and slow."""
+"""Choices for (lease, election timeout): both short, nearly equal to each other, or both long."""
 
 CLIENTS = (5, 5, 5, 20)
 
@@ -68,7 +68,7 @@ _PACES = (
     (3.0, 2.5),
     (0.1, 0.0),
 )
-"""Pairs of a factor for the operation rate, and the seconds for which clients alternately work and pause."""
+"""Choices for (operation rate multiplier, pause in seconds). Clients alternate equal periods of work and pause."""
 
 _THRESHOLDS: Mapping[str, Sequence[int]] = {
     "batch_bytes": (1, 300, 2000),
@@ -78,14 +78,14 @@ _THRESHOLDS: Mapping[str, Sequence[int]] = {
     "backlog_kb": (4, 8),
     "sessions": (40,),
 }
-"""Low values for limits of the store that a short run would otherwise never reach."""
+"""Low values for the store's limits. A short run would never reach the default values."""
 
 LOW_LIMIT_CHANCE = 0.25
-"""The probability that each of these limits is lowered."""
+"""The probability that a limit in `_THRESHOLDS` is lowered."""
 
 LONG_TIMEOUT_CHANCE = 0.15
 LONG_TIMEOUT_MS = 2500
-"""The probability and the value of a client timeout that is long enough to wait for slow disks and nodes."""
+"""A client timeout that is long enough to wait for slow disks and nodes."""
 
 
 def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
@@ -111,7 +111,7 @@ def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
 
 
 def _biased_chance(draws: Draws, wanted: SetupConstraints, probability: float, *effects: Effect) -> bool:
-    """Return True with this probability, or 2.5 times as often if a planned fault may have one of the effects."""
+    """Return True with `probability`. It is multiplied by 2.5 if a planned fault may cause one of `effects`."""
     return draws.chance(probability * (1 if wanted.effects.isdisjoint(effects) else 2.5))
 
 
@@ -213,23 +213,25 @@ _RANGES = {
 
 
 class _OtherOptions(PortOptions, frozen=True):
-    """The settings that are not among the store's `NUMBERS`."""
+    """The settings other than the store's numeric ones, which `_Options` adds."""
 
     failover: Annotated[Failover, Meta(description="who chooses a new primary")] = Failover.AUTOMATIC
     visibility: Annotated[Visibility, Meta(description="when a write becomes readable")] = Visibility.ON_ACK
     isolation: IsolationLevel = "serializable"  # ignored, because the store runs one transaction at a time
     sync_set: Annotated[
         Sequence[str],
-        Meta(description="the sync set of sync (otherwise all nodes), or the pair of hybrid (the first two)"),
+        Meta(
+            description="the nodes that must have each write (default: all in sync, the first two in hybrid)"
+        ),
     ] = ()
     retries: Annotated[
         bool,
-        Meta(description="whether clients retry an operation of unknown outcome; the store applies it once"),
+        Meta(description="whether clients retry operations of unknown outcome; the store deduplicates them"),
     ] = True
     timeout_ms: Annotated[int, Meta(ge=1, le=600_000, description="the timeout of each operation")] = 900
     code: Annotated[
         str | None,
-        Meta(description="a directory with a changed nodes/reference, which nodes and clients then run"),
+        Meta(description="a directory that contains a modified copy of nodes/reference, to be run instead"),
     ] = None
     bug: Annotated[str, Meta(description="the name of a planted bug")] | None = None
 
@@ -346,7 +348,7 @@ class ReferenceSystem(System):
         await self._send_command(node, {"op": "promote", "force": force}, ANSWER_S)
 
     async def switch_over(self, node: str) -> None:
-        """Ask the primary that `node` follows to hand over."""
+        """Ask the current primary to hand its role over to `node`."""
         if (primary := (await self._status(node)).get("primary")) is None:
             raise OperationFailed(f"{node} follows no primary")
         longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
@@ -450,7 +452,7 @@ class ReferenceSystem(System):
 
 
 class ReferenceClient:
-    """The workloads' operations, carried out by the store's own client."""
+    """Performs the workloads' operations through the store's own client."""
 
     def __init__(self, client: StoreClient, *, refused: type[Exception], bound: bool) -> None:
         self._client = client
@@ -461,7 +463,7 @@ class ReferenceClient:
         await self._client.close()
 
     async def get(self, key: str) -> Reply:
-        """Read a key: from the primary, or from the node that this client is bound to."""
+        """Read a key from the node that this client is bound to, or from the primary if it is not bound."""
         return await self._do(self._client.get(key, replica=self._bound))
 
     async def get_within(self, key: str, max_lag_ms: float) -> Reply:
@@ -528,7 +530,7 @@ _EVENTS: dict[str, type[NodeEvent]] = {
     "restored": Restored,
     "damaged": Damaged,
 }
-"""Maps the names of the events that a node logs to their types. Only the field `at` is renamed, to `at_ns`."""
+"""The type of each event that a node writes to its log output, by name."""
 
 
 def _check(options: _OtherOptions, config: SystemConfig) -> None:
@@ -545,4 +547,4 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
         raise SettingError("degrade_after_ms", f"{config.mode} cannot degrade to fewer copies")
     if config.mode not in (Mode.ASYNC, Mode.HYBRID) and config.settings.get("ship_every_ms"):
-        raise SettingError("ship_every_ms", f"writes in {config.mode} would wait for the batches")
+        raise SettingError("ship_every_ms", f"in {config.mode} mode, batching would delay every write")

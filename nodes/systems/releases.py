@@ -36,7 +36,7 @@ RECORD = "release.json"
 VERSION = re.compile(r"[0-9]+(\.[0-9]+){1,2}")
 
 _SHARED_DIRECTORY = Path("/var/cache/acked/releases")
-"""Where root installs releases. A server that drops root privileges could not read them in root's home."""
+"""Where root installs releases. Root's home is unsuitable, because servers run as unprivileged users."""
 
 _UNPACK_S = 900.0
 
@@ -44,13 +44,12 @@ _PACKAGE_SCRIPT = """
 owner=$(dpkg-query --search "$(realpath "$1")" "$1" | grep -v ^diversion | head -n 1)
 test -n "$owner" && dpkg-query --show --showformat='${Package} ${Version}' "${owner%%[:,]*}"
 """
-"""A shell script that prints the Debian package which owns the file in its first argument."""
 
 _CONFINED_SCRIPT = """
 path=$(realpath "$1")
 grep -qxF -e "$path (enforce)" -e "${path##*/} (enforce)" /sys/kernel/security/apparmor/profiles
 """
-"""A shell script that succeeds if AppArmor enforces a profile for the program in its first argument."""
+"""A shell script that succeeds if AppArmor confines the program `$1`."""
 
 
 class Release(Struct, frozen=True, kw_only=True):
@@ -67,15 +66,16 @@ class ReleaseOptions(ServerOptions, frozen=True):
     version: Annotated[Any, Meta(description="an installed release, in quotes")] = None
     build: Annotated[Any, Meta(description="the directory of your own build")] = None
     upgrade_to: Annotated[
-        Any, Meta(description="the installed release with which a stopped node restarts")
+        Any,
+        Meta(description="an installed release that nodes upgrade to when they are stopped and restarted"),
     ] = None
 
 
 class Build:
     """The build of a system that the settings `version`, `build` and `upgrade_to` select.
 
-    The constructor raises only SettingError. A missing build is reported later, because a recorded run must be
-    checkable on a host that does not have the server.
+    The constructor raises SettingError for invalid settings, but does not fail if the build is missing. That is
+    reported on first use, so that a recorded run can be checked on a host that does not have the server.
     """
 
     def __init__(self, system: str, settings: Mapping[str, Any]) -> None:
@@ -88,12 +88,14 @@ class Build:
                 way = ": set build to a directory" * (name == "version")
                 raise SettingError(name, f"Acked cannot install releases of {system}{way}")
             if value is not None and not (isinstance(value, str) and VERSION.fullmatch(value)):
-                raise SettingError(name, f'{name} is a release in quotes, such as "16.4", not {value!r}')
+                raise SettingError(name, f'{name} must be a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
-            raise SettingError("upgrade_to", f"the nodes begin with {version} already")
-        # Acked recognizes a path by its slash, and requires --trust before it runs a path from a recorded run.
+            raise SettingError("upgrade_to", f"the nodes already start with version {version}")
+        # Acked requires --trust before it runs a path taken from a recorded run, and detects paths by the slash.
         if directory is not None and not (isinstance(directory, str) and "/" in directory):
-            raise SettingError("build", f"build is a path with a slash, such as ./out, not {directory!r}")
+            raise SettingError(
+                "build", f"build must be a path with a slash, such as ./out, not {directory!r}"
+            )
         self._system = system
         self._own_directory: str | None = directory
         self._remote_name = f"{system}-{version}" if version else system
@@ -102,8 +104,8 @@ class Build:
         self._paths: dict[tuple[str, str], str] = {}
         self._copied_to: set[str] = set()
         self._servers: dict[str, tuple[Machine, str]] = {}
-        # Look up releases now, because that checks who owns their files. Later, a run without root enters a user
-        # namespace, in which root cannot be distinguished from other users.
+        # Look up releases now, because the lookup checks that root or the current user owns their files. An
+        # unprivileged run later enters a user namespace, in which root cannot be distinguished from other users.
         self._release: Release | AckedError | None = None
         fallback = [] if version or directory or SOURCES[system].debian else _versions(system)
         fallback = [each for each in fallback if each != self.upgrade_to]
@@ -112,7 +114,7 @@ class Build:
             self._release = _look_up(system, version)
 
     async def program(self, machine: Machine, name: str) -> str:
-        """Return the path of a program on a machine. Call this in `setup`, starting with the server's program.
+        """Return the path of a program on a machine. Call this in `setup`, and ask for the server first.
 
         Without `version` and `build`, `name` is an absolute path or is looked up on the machine's PATH. If it is
         missing and Debian does not package the server, the newest installed release is used.
@@ -120,7 +122,7 @@ class Build:
         With `version` or `build`, the last component of `name`, which may be a glob pattern, is looked up in the
         build. A machine that cannot see this host's files receives a copy of the build.
 
-        Raises MissingError with the command that installs what is missing.
+        Raises MissingError if the program is not found. The message says how to install it.
         """
         if (directory := self._directory()) is None:
             found = await machine.run(["sh", "-c", 'command -v "$1"', "sh", name])
@@ -136,7 +138,7 @@ class Build:
                 each for place in ("bin/", "", "lib/") for each in sorted(directory.glob(place + name))
             )
             if (file := next(filter(Path.is_file, matches), None)) is None:
-                raise MissingError(f"there is no {name} in {directory}, nor in its bin or lib")
+                raise MissingError(f"there is no {name} in {directory}, or in its subdirectories bin and lib")
             path = f"{await self.directory_on(machine)}/{file.relative_to(directory)}"
         self._servers.setdefault(machine.name, (machine, path))
         self._paths[machine.name, PurePosixPath(name).name] = path
@@ -145,7 +147,7 @@ class Build:
         return path
 
     def upgrade(self, node: str) -> str:
-        """Implement `System.upgrade`."""
+        """Make `node` use the release `upgrade_to` from its next start on, and return that version."""
         self._upgraded.add(node)
         return self.upgrade_to or ""
 
@@ -164,7 +166,8 @@ class Build:
         if not isinstance(machine, OwnFiles):
             if hiding := host.find_hiding_directory(directory):
                 raise MissingError(
-                    f"{machine.name} cannot see {directory}, because it has its own {hiding}: move it elsewhere"
+                    f"{machine.name} cannot see {directory}, because it has its own {hiding}: "
+                    "move the build elsewhere"
                 )
             return str(directory)
         remote = f"{machine.software}/{self._remote_name}"
@@ -174,7 +177,7 @@ class Build:
         return remote
 
     async def origin(self, node: str) -> ServerOrigin:
-        """Implement `System.origin` for the first program that was found on a node."""
+        """Return the path, hash and source of the server program on `node`."""
         machine, path = self._servers[node]
         file = await output_of(machine, "stat", "--dereference", "--format=%d %i %s %z", path)
         # Cache the hash, because hashing mysqld takes half a second.
@@ -196,7 +199,7 @@ class Build:
         )
 
     async def which_release(self, node: str) -> str:
-        """Tell the user which version a node ran, and how to choose another. Empty until `program` is called."""
+        """Say which version a node ran and how to choose another. Returns "" until `program` is called."""
         if node not in self._servers:
             return ""
         machine, path = self._servers[node]
@@ -219,7 +222,7 @@ class Build:
         if (await machine.run(["sh", "-c", _CONFINED_SCRIPT, "sh", path])).returncode == 0:
             copy = "copy the server's programs into a directory, and name it in settings.build"
             fix = copy if SOURCES[self._system].debian else install
-            return f"{machine.name}: AppArmor keeps {path} out of Acked's data directory: {fix}"
+            return f"{machine.name}: AppArmor denies {path} access to Acked's data directory: {fix}"
         return None
 
     async def _is_namesake(self, machine: Machine, path: str) -> bool:
@@ -256,7 +259,7 @@ class SystemWithBuild(System):
 
 
 def installed(system: str, version: str) -> Release | None:
-    """Return a release, or None if it is not installed. Raises DirectoryError if it is unsafe or was moved."""
+    """Return an installed release, or None. Raises DirectoryError if it was moved or others can modify it."""
     for root in roots():
         directory = root / f"{system}-{version}"
         if os.access(directory / RECORD, os.R_OK):
@@ -301,9 +304,10 @@ def public_mode(mode: int) -> int:
 
 
 def find_servers(system: str, settings: Mapping[str, Any] | None = None) -> Iterator[Check]:
-    """Check that each server which a system needs is installed. Each result lists builds, or how to get one.
+    """Check that the servers which a system needs are installed.
 
-    If a scenario's `settings` are given, only the build that they select is considered.
+    Each result lists the available builds, or says how to install one. If a scenario's `settings` are given, only
+    the build that they select is considered.
     """
     if settings and settings.get("upgrade_to") and system in INSTALLABLE:
         yield from find_servers(system, {"version": settings["upgrade_to"]})
@@ -340,7 +344,7 @@ def _versions(system: str) -> list[str]:
 
 
 def _look_up(system: str, version: str) -> Release | AckedError:
-    """Return a release. An error is returned instead of raised, so that it is raised only on first use."""
+    """Return a release, or the error that the caller must raise when the release is first used."""
     missing = MissingError(f"{system} {version} is not installed: {how_to_install(system, version)}")
     try:
         return installed(system, version) or missing
@@ -363,7 +367,7 @@ async def _copy(directory: Path, machine: Machine, remote: str) -> None:
 
 
 def _pack(directory: Path, archive: str, remote: str) -> None:
-    """Write a tar file of a build that every user can run once it is unpacked at `remote`."""
+    """Pack a build as a tar file. Its permissions and embedded paths are adjusted for use at `remote`."""
     from_conda = (directory / "conda-meta").is_dir()
     with tarfile.open(archive, "w") as tar:
         for path in (directory, *sorted(directory.rglob("*"))):
@@ -390,18 +394,18 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     """The packages that contain a server."""
 
     programs: tuple[str, ...]
-    """The programs that a release must have, the server first."""
+    """The programs that a release must contain. The first one is the server."""
     debian: str | None = None
     debian_directory: str | None = None
     """A pattern for the directory in which Debian keeps the server, if that is not on the PATH."""
     conda: str | None = None
     wheel: str | None = None
     pins: Mapping[str, tuple[str, ...]] = {}
-    """The SHA-256 hashes of the x86-64 and ARM wheels, by version, for releases that conda-forge lacks."""
+    """The SHA-256 hashes of the x86-64 and ARM wheels of each version that conda-forge does not provide."""
     suggested: str = ""
     """The conda-forge release to suggest for a server that Debian 12 lacks."""
     namesake: str | None = None
-    """A different server whose package installs a symbolic link with this server's name."""
+    """The name of a different server whose package installs a symbolic link under this server's name."""
 
 
 SOURCES = {
@@ -470,7 +474,7 @@ SOURCES = {
 INSTALLABLE = tuple(name for name, source in SOURCES.items() if source.conda or source.wheel)
 
 ALSO_NEEDED = {"litestream": ("sqlite",), "patroni": ("postgresql", "etcd"), "zookeeper": ("java",)}
-"""The additional programs that a system starts."""
+"""The other entries of `SOURCES` that each system needs."""
 
 
 def how_to_install(system: str, version: str | None = None) -> str:

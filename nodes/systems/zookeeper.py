@@ -1,6 +1,6 @@
 """ZooKeeper as a system under test (docs/reference/systems.md).
 
-A list is a znode, and each element is a sequential child of it, named `ELEMENT_SEQUENCE`.
+Each list of the workload is a znode. Each element is a sequential child znode named `<element>_<sequence number>`.
 """
 
 import asyncio
@@ -65,7 +65,7 @@ class ZooKeeperClient:
         self._driver.start_async()
 
     async def append(self, key: str, element: int) -> Reply:
-        """Create a sequential child. Followers forward writes, so the `Reply` does not name a node."""
+        """Create a sequential child. The `Reply` names no node, because followers forward their writes."""
         await self._call("create_async", f"{_path(key)}/{element}_", sequence=True, makepath=True)
         return Reply()
 
@@ -125,7 +125,7 @@ class ZooKeeperSystem(SystemWithBuild):
         self._parameters = server_parameters(options, _RESERVED)
         if self._parameters.get("forceSync", "yes") not in ("yes", "no"):
             raise SettingError(
-                "parameters", "forceSync is yes or no: ZooKeeper treats all other values as yes"
+                "parameters", "forceSync must be yes or no: ZooKeeper treats all other values as yes"
             )
         self.ports = options.chosen_ports(client=2181, quorum=2888, election=3888)
         written = {**_PRESETS, **self._parameters}
@@ -141,7 +141,7 @@ class ZooKeeperSystem(SystemWithBuild):
         return describe_given(self._parameters, presets=_PRESETS, defaults={"forceSync": "yes"})
 
     async def setup(self, cluster: Cluster) -> None:
-        """Find the server on each machine: Debian's, or the jars in `lib/` of the user's build."""
+        """Find the server's jars on each machine, in Debian's package or in `lib/` of the user's build."""
         for node, machine in cluster.machines.items():
             directory = await self._build.directory_on(machine)
             await self._build.program(machine, "zookeeper-[0-9]*.jar" if directory else _DEBIAN_JARS[0])

@@ -16,7 +16,7 @@ HBA = ("host all all all scram-sha-256", "host replication all all scram-sha-256
 VERSION = "SELECT split_part(current_setting('server_version'), ' ', 1)"
 
 _SEGMENT, _SEGMENT_HEADER, _PAGE, _PAGE_HEADER = 2**20, 40, 8192, 24
-"""Sizes in the WAL, in bytes."""
+"""The sizes in bytes of a WAL segment, a WAL page, and their headers."""
 
 _STATUS = """
 SELECT pg_is_in_recovery() AS standby,
@@ -52,11 +52,11 @@ class PostgresNode:
 
     @property
     def programs(self) -> str:
-        """The directory of the server's programs."""
+        """The directory that contains the server's programs."""
         return self._settings.build.current(self.machine, "postgres").rpartition("/")[0]
 
     async def find_programs(self) -> None:
-        """Find the directory of the server's programs; raises MissingError."""
+        """Locate the server's programs. Raises MissingError if they are missing or of an unsupported version."""
         packaged = await packaged_program(self.machine, "postgres")
         server = await self._settings.build.program(self.machine, packaged)
         await self.account.make_home()
@@ -99,10 +99,10 @@ class PostgresNode:
         )
 
     async def status(self) -> NodeStatus:
-        """Return the role, the timeline as the epoch, and positions in bytes of WAL.
+        """Return the node's status. Its epoch is the timeline, and its log positions are byte offsets in the WAL.
 
-        A restarted standby has no `flushed` until it has replayed the WAL on its own disk. With
-        `synchronous_commit=off`, a primary exposes unflushed commits, so `applied` is ahead of `flushed`.
+        On a restarted standby, `flushed` is None until the standby has replayed its local WAL. On a primary with
+        `synchronous_commit=off`, commits are visible before they are flushed, so `applied` can exceed `flushed`.
         """
         contract = self._settings.contract
         nodes = {name: node for node, name in self._settings.standbys.current.items()}
@@ -149,7 +149,7 @@ async def initdb(account: ServiceAccount, programs: str, directory: str) -> None
 async def prepare_cluster(
     account: ServiceAccount, programs: str, directory: str, password: str, schema: Iterable[str]
 ) -> None:
-    """Create the `schema` in a new cluster and set the superuser's password, without flushing."""
+    """Run the `schema` statements in a new cluster and set the superuser's password. Nothing is flushed."""
     await account.write(f"{directory}/pg_hba.conf", "\n".join(HBA))
     statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
     single = ("--single", "-F", "-D", directory, "--exit_on_error=on", "postgres")
@@ -157,7 +157,7 @@ async def prepare_cluster(
 
 
 def record_end(inserted: int) -> int:
-    """Return the end of the last WAL record. The insert position can be later, by the size of a page header."""
+    """Convert the WAL insert position to the end of the last record, by subtracting any trailing page header."""
     if inserted % _SEGMENT == _SEGMENT_HEADER:
         return inserted - _SEGMENT_HEADER
     return inserted - _PAGE_HEADER if inserted % _PAGE == _PAGE_HEADER else inserted

@@ -54,7 +54,7 @@ _GET_PATRONI_4 = (
 _COPIERS = ("bin/pg_basebackup", "bin/pg_rewind")
 _POLL_S = 0.25
 _SWITCHOVER_ATTEMPTS, _RECORD_S = 4, 3.0
-"""Patroni refuses a switchover until its next loop has recorded the standby in etcd, so Acked retries."""
+"""Patroni refuses a switchover until it has recorded the target standby in etcd, so Acked waits and retries."""
 _REPLAYED_TIMELINE = """
 SELECT greatest(timeline_id, min_recovery_end_timeline) FROM pg_control_checkpoint(), pg_control_recovery()
 """
@@ -79,7 +79,7 @@ class _Options(PostgresOptions, frozen=True):
 
 
 class PatroniSystem(SqlSystem[PostgresNode]):
-    """Patroni with `synchronous_mode` (`semi_sync`, `semi_sync_memory`) or without (`async`)."""
+    """Patroni. Its `synchronous_mode` is off in the mode `async`, and on in the two semi-sync modes."""
 
     name = "patroni"
     operations = _OPERATIONS
@@ -106,7 +106,9 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             patroni_configuration.for_postgresql(config, chooses=self._chooses),
             options,
             Failover.AUTOMATIC,
-            min(managed, len(config.nodes) - 1) if files else managed,  # Patroni accepts fewer standbys
+            min(managed, len(config.nodes) - 1)
+            if files
+            else managed,  # Patroni caps the count in the same way
             patroni_configuration.DIALECT,
             api=8008,
             etcd_client=2379,
@@ -114,7 +116,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         )
         self._cluster = tuple(self._describe_cluster()) if files else ()
         self._configure(self._settings, options.isolation)
-        # The leader renews its key in etcd every loop_wait, and steps down after retry_timeout without etcd.
+        # The leader renews its lock in etcd every loop_wait. It steps down if etcd is silent for retry_timeout.
         self.timeouts = tuple(
             Timeout(f"patroni.{name}", timeout_s(self._dynamic, name), 1)
             for name in ("ttl", "retry_timeout", "loop_wait")
@@ -122,9 +124,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         self._password = secrets.token_hex(16)
         self._primary = config.nodes[0]
         self._writable: dict[str, int] = {}  # the timelines of the nodes that last answered as primaries
-        self._joining: set[str] = (
-            set()
-        )  # the nodes that Patroni is cloning or rewinding, until they answer again
+        self._joining: set[str] = set()  # the nodes that Patroni is cloning or rewinding
         self._watchers: list[asyncio.Task[None]] = []
 
     def contract(self) -> Contract:
@@ -136,8 +136,8 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         """
         contract, least = self._settings.contract, 2 if self._dynamic["synchronous_mode_strict"] else 1
         degrades_silently = self._chooses and contract.copies.count > least
-        # Patroni does not promote a standby that lags by more than `maximum_lag_on_failover`. Only a standby that
-        # commits do not wait for can lag that far.
+        # Patroni does not promote a standby that lags by more than `maximum_lag_on_failover`. This limit matters
+        # only if commits can succeed without waiting for the standby.
         refuses_lagging = contract.copies.count == 1 or degrades_silently
         # Patroni points a standby at the primary only after it has reached etcd and found a leader there.
         reconnect_s = (contract.failover.reconnect_s or 0) + sum(timeout.seconds for timeout in self.timeouts)
@@ -149,7 +149,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         """Return the settings that Acked gave to Patroni, and the settings that PostgreSQL reports."""
         shown = await self._servers[node].show()
         if self._chooses:
-            del shown[NAMES]  # it changes during a run
+            del shown[NAMES]  # Patroni changes this parameter during a run
         own = (
             ServerSetting(f"patroni.{name}", json.dumps(value), origin)
             for name, (value, origin) in self._own.items()
@@ -183,7 +183,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         await node.admin.close()
         await node.account.make_home()
         await node.account.write("patroni.yml", json.dumps(self._configuration(node)))
-        # An etcd member that has lost its data must not rejoin. Patroni uses the other members.
+        # Do not restart an etcd member that has lost its data. Patroni then uses the other members.
         if not self._watchers or (not etcd_runs and await node.account.has("etcd")):
             machines = (each.machine for each in self._servers.values())
             await node.account.start("etcd", *_etcd_command(machine, machines, self.ports, v2=self._etcd_v2))
@@ -204,7 +204,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         )
 
     async def status(self, node: str) -> NodeStatus:
-        """Ask PostgreSQL for its status. A writable server is a primary, even without Patroni's leader lock."""
+        """Query PostgreSQL. A writable server counts as a primary even if it does not hold the leader lock."""
         try:
             status = await self._servers[node].status()
         except NodeError:
@@ -223,7 +223,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return f"{patroni.rpartition(' ')[2]} with PostgreSQL {await self._servers[node].version()}"
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Move all clients to a new primary at once, as a proxy does."""
+        """Return the current primary. All clients switch to a new one at once, as they would behind a proxy."""
         return self._primary
 
     async def promote(self, node: str, *, force: bool = False) -> None:
@@ -265,20 +265,19 @@ class PatroniSystem(SqlSystem[PostgresNode]):
         return await self._servers[candidate].account.run("patronictl", *arguments)
 
     def _describe_cluster(self) -> Iterator[str]:
-        """Describe the roles and standby names. Raises SettingError if too few members may confirm commits."""
+        """Describe the cluster for the report. Raises SettingError if too few standbys can be synchronous."""
         names, contract = self._settings.standbys, self._settings.contract
         nodes, k = contract.nodes, contract.copies.count - 1
         yield f"Cluster: {', '.join(nodes)}. Patroni elects the primary."
         if k and self._chooses:
-            yield f"A commit waits for {k} of the standbys, and Patroni names them."
+            yield f"A commit waits for {k} of the standbys, which Patroni chooses."
         elif k:
             if (admitted := sum(map(names.may_confirm, nodes)) + len(names.unused())) < len(nodes) - 1:
-                why = f"admits {admitted} of {len(nodes) - 1} standbys, but Acked cannot choose which member leads"
+                why = f"allows only {admitted} of {len(nodes) - 1} standbys to confirm commits"
                 raise self._settings.parameters.refusal(NAMES, f"{why}. Add --nodes {admitted + 1}")
-            yield f"The members keep their names, so Acked wrote {NAMES} = '{names.for_fixed_names()}'."
+            yield f"Patroni's members cannot be renamed, so Acked set {NAMES} = '{names.for_fixed_names()}'."
 
     async def _require_quorum_mode(self, machine: Machine) -> None:
-        """Raise UsageError if Patroni is older than version 4, because `quorum` mode would never become active."""
         output = await output_of(machine, "patroni", "--version")
         version = output.decode(errors="replace").strip().rpartition(" ")[2]
         if version.startswith(("1.", "2.", "3.")):

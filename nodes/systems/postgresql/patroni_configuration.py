@@ -34,7 +34,7 @@ _DEFAULTS = {
     "retry_timeout": 10,
 }
 _PRESETS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 6}
-"""The `ttl` is the shortest that current releases of Patroni accept."""
+"""Timeouts for runs without a configuration file. Current releases of Patroni accept no shorter `ttl`."""
 
 _TAKEN = (
     *_DEFAULTS,
@@ -46,7 +46,7 @@ _TAKEN = (
 def read(files: Sequence[Path]) -> Configuration:
     """Read `patroni.yml`, the output of `patronictl show-config`, and `.conf` files, with Patroni's precedence.
 
-    The output of `show-config` replaces `bootstrap.dcs`. A node's local parameters override both.
+    The output of `show-config` replaces `bootstrap.dcs`. The local parameters in `patroni.yml` override both.
     """
     beside = DIALECT.find_persisted(files)
     files = [*files, *beside]
@@ -60,7 +60,7 @@ def read(files: Sequence[Path]) -> Configuration:
     layers = (DIALECT.read_in_order(first), dynamic, local, DIALECT.read_in_order(last))
     left_out = {name: origin for layer in layers for name, origin in layer.left_out.items()}
     if (name := "postgresql.custom_conf") in left_out and not first:
-        advice = "Copy it to a name that ends in .conf, and add that with --config"
+        advice = "Copy that file to a name that ends in .conf, and pass the copy with --config"
         raise UsageError(f"{left_out[name]}: {name} names a file with more parameters. {advice}")
     return Configuration(
         files=tuple(map(str, files)),
@@ -73,7 +73,6 @@ def read(files: Sequence[Path]) -> Configuration:
 
 
 def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
-    """Yield the settings in one of the `_PARTS` of a YAML file."""
     try:
         top = _entries(yaml.compose(text, yaml.SafeLoader))
         bootstrap = _entries(top.pop("bootstrap", None))
@@ -86,7 +85,7 @@ def _parse(part: str, file: Path, text: str) -> Iterator[ConfigLine]:
         mark = getattr(error, "problem_mark", None)
         raise UsageError(f"{file}:{mark.line + 1 if mark else 1}: this is not valid YAML") from None
     if not whole and top.keys().isdisjoint((*_TAKEN, "postgresql")):
-        raise UsageError(f"{file}: Patroni's file is a mapping of settings, such as ttl or bootstrap")
+        raise UsageError(f"{file}: expected a YAML mapping of Patroni's settings, such as ttl or bootstrap")
     if whole is (part == "live"):
         return
     own = {"bootstrap.": bootstrap, "local.": top, "tags.": tags} if part == "local" else {_OWN: dynamic}
@@ -109,7 +108,7 @@ _TAG = Rule(
     names=r"tags\.(nosync|nofailover|nostream)",
     values=ON,
     effect="gives this node a special role, but Acked gives the same file to every node",
-    advice="Name the file of a node without this tag, and count only such nodes in --nodes",
+    advice="Pass the file of a node without this tag, and count only such nodes in --nodes",
     replicas=True,
 )
 _RULES = {
@@ -121,12 +120,12 @@ _RULES = {
     "standby-cluster": Rule(
         names=r"patroni\.standby_cluster",
         effect="makes a standby cluster, which does not accept writes",
-        advice="Name the files of the cluster that it follows",
+        advice="Pass the files of the primary cluster instead",
     ),
     "citus": Rule(
         names=r"local\.citus",
         effect="makes a Citus cluster, which Acked does not run",
-        advice="Remove the section, and state synchronous_mode, to test one group without Citus",
+        advice="Remove the section and set synchronous_mode explicitly to test one group without Citus",
     ),
     "pause": Rule(
         names=r"patroni\.pause",
@@ -136,12 +135,12 @@ _RULES = {
     ),
     "misplaced": Rule(
         names=r"(local|bootstrap|postgresql)\.synchronous_(mode|mode_strict|node_count)",
-        effect="has no effect in this place. Patroni reads it from the top of its dynamic configuration",
+        effect="has no effect in this section. Patroni reads it from the top level of its dynamic configuration",
     ),
     "delay": Rule(
         names=r"recovery_conf\.recovery_min_apply_delay",
         values="0*[1-9].*",
-        effect="delays a standby's replay, and its return after a restart. Acked's standbys ran without it",
+        effect="delays a standby's replay, and its reconnection after a restart. Acked's standbys ran without it",
         replicas=True,
     ),
 }
@@ -159,8 +158,8 @@ def own_settings(
 ) -> dict[str, tuple[Any, str]]:
     """Return the value and origin of each of Patroni's own settings. Raises SettingError.
 
-    Unless the user gave a file, `synchronous_mode` follows from the scenario's replication mode. It stays off if
-    the `parameters` set `synchronous_standby_names`.
+    Unless the user gave a file, `synchronous_mode` is derived from the scenario's replication mode. It stays off
+    if `parameters` contains `synchronous_standby_names`.
     """
     own: dict[str, tuple[Any, str]] = {
         name: (value, "Patroni's default") for name, value in _DEFAULTS.items()
@@ -174,7 +173,7 @@ def own_settings(
         own |= {name: (value, "Acked's preset") for name, value in presets.items()}
     own |= {name: (value, "the scenario") for name, value in given.items()}
     if "postgresql" in own:
-        raise SettingError("patroni", "put PostgreSQL's parameters into the setting parameters")
+        raise SettingError("patroni", "put PostgreSQL's parameters into settings.parameters")
     return {name: (_convert_value(name, value, origin), origin) for name, (value, origin) in own.items()}
 
 
@@ -189,8 +188,8 @@ def _convert_value(name: str, value: Any, origin: str) -> Any:
 def for_postgresql(config: SystemConfig, *, chooses: bool) -> SystemConfig:
     """Return the configuration that Patroni passes to PostgreSQL.
 
-    If Patroni `chooses` the synchronous standbys, it ignores `synchronous_standby_names` in the files. Raises
-    SettingError if ALTER SYSTEM overrides Patroni's choice.
+    `chooses` means that Patroni picks the synchronous standbys, and ignores `synchronous_standby_names` in the
+    files. In that case, SettingError is raised if ALTER SYSTEM has set this parameter.
     """
     if not (files := config.configuration):
         return config
@@ -211,7 +210,7 @@ def _is_passed_on(line: ConfigLine) -> bool:
 
 
 def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> Iterator[Risk]:
-    """Yield the risks of Patroni's `own` settings, and of the `values` of PostgreSQL's parameters.
+    """Yield the risks of a configuration. `own` has Patroni's settings, and `values` has PostgreSQL's parameters.
 
     `alone` means that the cluster has one node. The risks and fixes that involve a standby then do not apply.
     """
@@ -220,8 +219,9 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
         yield Risk(
             setting=f"{_OWN}check_timeline",
-            effect="A former primary that returns first becomes the leader, without its successor's commits. "
-            "It reuses the successor's timeline number, so the other nodes may never follow it.",
+            effect="After an outage, a former primary that restarts first becomes the leader although it lacks "
+            "its successor's commits. It reuses the successor's timeline number, so the other nodes may never "
+            "follow it.",
             fault_scenarios=("stale-node-returns",),
             log="is ahead of the WAL flush position|WAL segment .* has already been removed",
             routine=True,
@@ -242,7 +242,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
         yield Risk(
             setting=f"{_OWN}synchronous_mode_strict",
             effect=(
-                "Without a standby, Patroni turns synchronous replication off, "
+                "If no standby is available, Patroni turns synchronous replication off, "
                 "and the primary continues alone."
             ),
             fault_scenarios=FAILOVERS,
@@ -252,16 +252,16 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             source=f"{_MANUAL}#synchronous-mode",
         )
     yield Risk(
-        effect="A former leader took its lock back from its successor. Patroni 3.0.2 and older have such a bug.",
+        effect="A bug in Patroni 3.0.2 and older lets a former leader take the lock back from its successor.",
         log="of the primary is behind recovery timeline",
         source="https://github.com/patroni/patroni/pull/2689",
     )
     yield from configuration.OPERATIONAL_RISKS if own["synchronous_mode"] or values[NAMES] else ()
     yield Risk(
         effect="Acked did not see the live configuration in Patroni's DCS, which replaces bootstrap.dcs. "
-        "Save the output of `patronictl show-config` as a .yml file, and name it, too."
+        "Save the output of `patronictl show-config` as a .yml file, and pass that file as well."
     )
     yield Risk(
-        effect="Patroni ran with a member of etcd on each node, without a watchdog and without your tags."
+        effect="Acked ran Patroni with an etcd member on each node, without a watchdog and without your tags."
     )
     yield configuration.UNSEEN_SETTINGS_RISK

@@ -30,22 +30,22 @@ _MODELS = {
 """The consistency model of each isolation level. See "Transaction Isolation" in PostgreSQL's manual."""
 
 _TCP_S = 120.0
-"""How long a standby may need to detect a broken connection by TCP alone, without `wal_receiver_timeout`."""
+"""How long TCP may take to detect a standby's broken connection if `wal_receiver_timeout` is off."""
 
 _IDLE_FLUSH_S = 15.0
 """How long an idle primary may leave WAL unflushed. This delays standbys, which receive only flushed WAL."""
 
 _LONGEST_DELAY_S = 2
-"""Acked lowers `recovery_min_apply_delay` to this, because a run ends only after all standbys have caught up."""
+"""Acked caps `recovery_min_apply_delay` at this value, because a run waits for all standbys to catch up."""
 
 
 class PostgresOptions(ReleaseOptions, frozen=True):
-    """The settings as a scenario gives them."""
+    """The PostgreSQL settings in a scenario, before `PostgresSettings` validates them."""
 
     k: (
         Annotated[
             int,
-            Meta(ge=1, description="how many standbys confirm a commit in the semi-sync modes; otherwise 1"),
+            Meta(ge=1, description="how many standbys confirm a commit in the semi-sync modes (1 if unset)"),
         ]
         | None
     ) = None
@@ -53,7 +53,7 @@ class PostgresOptions(ReleaseOptions, frozen=True):
         Literal["degraded", "ignore"], Meta(description="how the client treats a commit with a warning")
     ] = "degraded"
     cancel_after_ms: Annotated[
-        int, Meta(ge=0, description="the client cancels a statement after this time; 0: never")
+        int, Meta(ge=0, description="the time after which the client cancels a statement; 0 means never")
     ] = 0
     isolation: IsolationLevel = "serializable"
 
@@ -85,16 +85,18 @@ class PostgresSettings(SqlSettings):
         values = self.parameters.values
         self.standbys = StandbyNames(values[NAMES], config.nodes)
         level = commit_level(values)
-        if level not in _LEVELS and not config.configuration:  # with a file, the server itself reports this
+        if (
+            level not in _LEVELS and not config.configuration
+        ):  # the server rejects a bad value in a user's file
             raise SettingError("parameters", f"{LEVEL} cannot be {level!r}", _LEVELS)
         k = 0 if level in ("off", "local") or values[SENDERS] == "0" else managed or self.standbys.count
         meant = Mode.ASYNC if not k else Mode.SEMI_SYNC_MEMORY if level == "remote_write" else Mode.SEMI_SYNC
         if config.configuration:
             mode = meant
         if mode is not meant and (meant, k) != (Mode.SEMI_SYNC, fixed.get(mode)):
-            raise SettingError("parameters", f"these parameters mean the mode {meant}, not {mode}")
+            raise SettingError("parameters", f"these parameters imply the mode {meant}, not {mode}")
         if options.k not in (None, k):
-            raise SettingError("k", f"the mode and the parameters make k {k}: leave k out")
+            raise SettingError("k", f"the mode and the parameters already imply k = {k}: leave k out")
         self.warnings = tuple(self._fit_files(k, standbys)) if config.configuration else ()
         if k > standbys:
             raise SettingError("k", f"commits would wait for {k} standbys, but the cluster has {standbys}")
@@ -131,24 +133,27 @@ class PostgresSettings(SqlSettings):
         if not (written := parameters.written.get(SENDERS, "10")).isdecimal():
             raise parameters.refusal(SENDERS, "must be a whole number")
         if (senders := int(written)) < standbys:
-            why = f"lets {senders} of {standbys} standbys connect. Raise it, or add --nodes {senders + 1}"
+            why = f"lets {senders} of {standbys} standbys connect. Increase it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
-        if senders < 3 * standbys:  # cloning a standby needs two senders, and its old sender may still exist
+        if (
+            senders < 3 * standbys
+        ):  # a standby that is being cloned can occupy two WAL senders plus its old one
             parameters.force(SENDERS, str(3 * standbys), "to clone standbys")
         for name in self.standbys.archivers:
             yield (
-                f"{parameters.cite(NAMES)} has {name}, which looks like a WAL archiver. Acked ran only standbys. "
-                "An archiver cannot be promoted, so your failover can lose the commits that it alone confirmed."
+                f"{parameters.cite(NAMES)} lists {name}, which looks like a WAL archiver. "
+                "Acked ran only standbys. "
+                "An archiver cannot be promoted, so a failover can lose commits that only the archiver confirmed."
             )
         if timeout_s(parameters.written, DELAY, unit_s=0.001) > _LONGEST_DELAY_S:
             if k and commit_level(values) == "remote_apply":
-                why = f"delays each commit, too, because {LEVEL} is remote_apply"
+                why = f"also delays each commit, because {LEVEL} is remote_apply"
                 raise parameters.refusal(DELAY, f"{why}. Add --set settings.parameters.{DELAY}=0")
             yield (
                 f"{parameters.cite(DELAY)} is {parameters.written[DELAY]}. Acked ran with {_LONGEST_DELAY_S} s. "
-                "After a restart or a lost connection, your standby may receive nothing for that long."
+                "After a restart or a lost connection, your standby may receive no WAL for the full delay."
             )
-            parameters.force(DELAY, f"{_LONGEST_DELAY_S}s", "to read the standbys")
+            parameters.force(DELAY, f"{_LONGEST_DELAY_S}s", "so that the standbys catch up")
 
 
 _COUNTED = re.compile(r"(?:(?:ANY|FIRST)\s+)?([0-9]{1,4})\s*\((.+)\)", re.IGNORECASE | re.DOTALL)
@@ -160,8 +165,9 @@ _ARCHIVER = re.compile(
 class StandbyNames:
     """The parsed value of `synchronous_standby_names`. A commit waits for `count` of the listed standbys.
 
-    If the list contains a node's own name, that node keeps it. The other listed names are given to the remaining
-    standbys, and reassigned after each failover. A former primary comes last, because it may have been destroyed.
+    A node whose name is in the list uses that name as its `application_name`. The other listed names are given to
+    the remaining standbys, and are reassigned after each failover. The former primary is the last to get one,
+    because it may have been destroyed.
     """
 
     def __init__(self, setting: str, nodes: Sequence[str]) -> None:
@@ -176,7 +182,7 @@ class StandbyNames:
         """The listed names that look like WAL archivers or similar tools, rather than standbys."""
         self._primary = nodes[0]
         self.current = {node: node for node in nodes}
-        """The name of each node since the last `assign`."""
+        """The `application_name` of each node, as last returned by `assign`."""
 
     def assign(self, primary: str) -> dict[str, str]:
         """Return the `application_name` of each node while `primary` is the primary."""
@@ -196,7 +202,7 @@ class StandbyNames:
         return [name for name in self._foreign if name not in self.current.values()]
 
     def for_fixed_names(self) -> str:
-        """Return the setting for nodes that cannot be renamed. The names of all nodes replace any other names."""
+        """Return the setting for nodes that cannot be renamed: unknown names are replaced by all node names."""
         if not self._foreign:
             return self._setting
         names = dict.fromkeys((*(name for name in self._listed if name not in self._foreign), *self._nodes))

@@ -80,7 +80,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         return self._process
 
     async def stop(self) -> None:
-        """Ask for a fast shutdown, as the service units do. SIGTERM would wait for all clients to leave."""
+        """Request a fast shutdown, as the systemd units do. SIGTERM would wait for all clients to disconnect."""
         await self.machine.terminate("postgres", by=signal.SIGINT)
 
     async def demote(self, successor: Machine) -> int:
@@ -113,8 +113,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def clone(self, primary: Machine) -> None:
         await super().clone(primary)
-        # A commit that waited for a standby during the backup is invisible on the clone until another transaction
-        # ends on the primary. Run an empty transaction for that purpose.
+        # If a commit was waiting for a standby during the backup, it stays invisible on the clone until another
+        # transaction ends on the primary. Run an empty transaction to make it visible.
         source = AdminPool(
             primary.name, lambda: PostgresClient(self._conninfo("postgres", primary)), psycopg.Error
         )
@@ -128,7 +128,9 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def detach(self) -> None:
         await self.set_parameter("primary_conninfo", "")
-        if DELAY in self._settings.parameters.written:  # the WAL receiver stops only if replay continues
+        if (
+            DELAY in self._settings.parameters.written
+        ):  # the WAL receiver is not stopped while replay is delayed
             await self.set_parameter(DELAY, "0")
         await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
 
@@ -142,12 +144,11 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.set_parameter("primary_conninfo", self._primary_conninfo(primary))
 
     async def _tool(self, name: str) -> str:
-        """Return the path of a program in the selected build, or else in the machine's PostgreSQL package."""
         path = f"{self.programs}/{name}"
         return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
-        """Create the cluster. A run uses the cached copy only once, because each cluster needs a new system ID."""
+        """Create the cluster. Only one per run comes from the cache, because each needs a distinct system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
@@ -155,11 +156,11 @@ class PostgresServer(PostgresNode, BackedUpServer):
             await initialize()
         self._created = True
         await prepare_cluster(self.account, self.programs, "new", self._password, self.schema())
-        await self.restore("new")  # this flushes, even if the server will run with fsync off
+        await self.restore("new")  # this flushes the files, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
-        # The WAL receiver's handshake has no timeout. If the primary reboots during it, only a keepalive detects
-        # that. The count is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
+        # The WAL receiver's handshake has no timeout, so only a TCP keepalive detects that the primary rebooted
+        # during it. `keepalives_count` is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
         keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
         name = self._settings.standbys.assign(primary.name)[self.machine.name]
         return f"{self._address_of(primary)} {keepalives} application_name='{name}'"
@@ -181,7 +182,7 @@ class _Options(PostgresOptions, frozen=True):
 
 
 class PostgresSystem(BackedUpSystem[PostgresServer]):
-    """PostgreSQL 13 or newer, or 12 on one node. A primary, and standbys that stream from it."""
+    """PostgreSQL 13 or newer, with a primary and streaming standbys. Version 12 is supported on a single node."""
 
     name = "postgresql"
     operations = _OPERATIONS
@@ -206,7 +207,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         return self._settings.parameters.deployment(self._cluster, self._settings.warnings)
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return a server's settings. Raises UsageError if the user's files set a parameter unknown to it."""
+        """Return a server's settings. Raises UsageError if the user's files set an unknown parameter."""
         server = self._servers[node]
         shown = await server.show()
         for name in (name for name in self._left_out if name not in shown):
@@ -242,12 +243,12 @@ class PostgresSystem(BackedUpSystem[PostgresServer]):
         given = names.assign(primary)
         confirming = [node for node in standbys if names.may_confirm(given[node])]
         if len(confirming) < k:
-            why = f"waits for {k} standbys, but admits {len(confirming)}. Add names, or *"
+            why = f"waits for {k} standbys, but its list covers only {len(confirming)}. Add more names, or *"
             raise self._settings.parameters.refusal(NAMES, why)
         named = (node if given[node] == node else f"{node} (as {given[node]})" for node in standbys)
         yield roles((primary, *named), "standby")
         if k:
-            unused = f" No node took {', '.join(names.unused())}." if names.unused() else ""
+            unused = f" No node is named {', '.join(names.unused())}." if names.unused() else ""
             among = f"{k} of " if k < len(confirming) else ""
             yield f"A commit waits for {among}{', '.join(confirming)}.{unused}"
         if any(given[node] != node for node in standbys):

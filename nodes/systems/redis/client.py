@@ -1,6 +1,6 @@
 """A Redis client that sends each command once, because a retry would hide an unknown outcome.
 
-It uses only the hiredis parser, because the full redis-py client needs several times as much CPU time.
+It uses the hiredis parser directly, because the full redis-py client needs several times as much CPU time.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ class RedisClient:
         self._connection: RedisConnection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        """Push an element. If too few replicas confirm it, the outcome is unknown, because the primary has it."""
+        """Append an element. If too few replicas confirm it, the outcome is unknown: the write is not undone."""
         await self._execute("RPUSH", key, element)
         if wait := self._wait:
             assert self._connection is not None, "WAIT counts the writes of its own connection only"

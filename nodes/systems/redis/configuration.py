@@ -1,7 +1,7 @@
 """Parses `redis.conf`, and defines which directives can lose writes and how to fix them on running servers.
 
-A server that starts with `appendonly yes` ignores its snapshot, and would lose its data. A fix that turns this
-directive on must therefore make the running server write the append-only file before it restarts.
+A server that starts with `appendonly yes` ignores its snapshot, and starts empty if it has no append-only file. A
+fix that turns this directive on must therefore make the running server write that file before any restart.
 """
 
 import re
@@ -64,7 +64,7 @@ _RULES = {
         names="cluster-enabled",
         values=ON,
         effect="makes a Redis Cluster, which Acked does not run",
-        advice="Remove the line, and add --nodes 1, to test what one server keeps on its disk",
+        advice="Remove the line and add --nodes 1 to test the durability of a single server",
     ),
     "raft": Rule(
         names="loadmodule",
@@ -92,14 +92,14 @@ _RULES = {
     "no-failover": Rule(
         names="rename-command",
         values="(replicaof|slaveof|wait|info|multi|exec|config|client) .*",
-        effect="renames or removes a command that a failover or a waiting client needs. Acked ran without it",
+        effect="renames or removes a command that a failover or WAIT needs. Acked ran without this line",
         replicas=True,
         repeats=True,
     ),
     "priority": Rule(
         names="replica-priority",
         values="0",
-        effect="is 0, so Sentinel would never promote this server. Acked promoted any replica",
+        effect="is 0, so Sentinel would never promote this server. Acked let any replica be promoted",
         replicas=True,
     ),
 }
@@ -148,7 +148,8 @@ _OF_SENTINEL = (
         source="https://github.com/redis/redis/issues/13118",
     ),
     Risk(
-        effect="A replaced primary accepts writes, even after a restart. Sentinel then discards one history.",
+        effect="A replaced primary still accepts writes, even after a restart. "
+        "Sentinel then discards the writes of one of the two primaries.",
         fault_scenarios=("stale-node-returns", "rolling-restart"),
         log=r"\+convert-to-slave",
         source=f"{_MANUAL}sentinel/",
@@ -157,14 +158,14 @@ _OF_SENTINEL = (
 
 
 def is_parameter(name: str) -> bool:
-    """Return whether CONFIG GET should know a directive. Some directives are valid only in a file."""
+    """Return whether a directive can be read with CONFIG GET. Some directives are valid only in a file."""
     return not re.fullmatch(
         r".*\..*|(tls|rdma|search|ts|bf|cf)-.*|user|loadmodule|rename-command|replicaof", name
     )
 
 
 def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator[Risk]:
-    """Yield the ways in which these `values` can lose writes. `waits` means that clients check WAIT's result."""
+    """Yield the ways in which a configuration can lose writes. `waits` is true if clients check WAIT's result."""
     flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
     persistence = f"{_MANUAL}persistence/"
     if not is_on(values["appendonly"]):
@@ -182,7 +183,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     elif values["appendfsync"].lower() != "always":
         yield Risk(
             setting="appendfsync",
-            effect="The server answers before it has flushed a write.",
+            effect="The server acknowledges a write before flushing it.",
             fault_scenarios=RESTARTS,
             skips=(Copy.PRIMARY_DISK,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
@@ -190,7 +191,9 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             fix={"parameters.appendfsync": "always"},
             source=persistence,
         )
-    effect = "The primary answers before a replica has the write. min-replicas-to-write only limits the loss."
+    effect = (
+        "The primary acknowledges writes before replicating them. min-replicas-to-write only limits the loss."
+    )
     fault_scenarios: tuple[str, ...] = FAILOVERS
     if waits:
         effect, fault_scenarios = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
@@ -206,14 +209,14 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     if is_on(values["no-appendfsync-on-rewrite"]):
         yield Risk(
             setting="no-appendfsync-on-rewrite",
-            effect="The server does not flush during a save or rewrite. These runs write too little to cause one.",
+            effect="The server does not flush during a save or rewrite. Acked writes too little to trigger one.",
             fix={"parameters.no-appendfsync-on-rewrite": "no"},
             source=f"{_MANUAL}config-file/",
         )
     if values["maxmemory"] != "0" and values["maxmemory-policy"].lower() != "noeviction":
         yield Risk(
             setting="maxmemory-policy",
-            effect="A full server deletes keys. These runs do not try to fill it.",
+            effect="A server that reaches maxmemory evicts keys. Acked does not try to reach that limit.",
             fix={"parameters.maxmemory-policy": "noeviction"},
             source="https://redis.io/docs/latest/develop/reference/eviction/",
         )
@@ -232,7 +235,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             "Sentinel does not fence a primary. Add --set settings.failover=sentinel to test its failover."
         )
         yield Risk(effect=effect, known_issue="14b-redis-sentinel-partition")
-    yield Risk(effect="Acked did not see what CONFIG SET has changed, nor sentinel.conf.")
+    yield Risk(effect="Acked did not see sentinel.conf or any changes made with CONFIG SET.")
 
 
 def line(name: str, value: object) -> str:
@@ -258,7 +261,7 @@ _AFTERWARDS = {
 
 
 def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
-    """Implement `ConfigurableSystem.procedure`. `renames` is true if the user's file has `rename-command`."""
+    """Return the steps that apply a fix to running servers. Set `renames` if the user's file renames commands."""
     values = parameters_of(fix)
     commands = (f"CONFIG SET {name} {value}" for name, value in values.items())
     steps: list[tuple[str, ...]] = [

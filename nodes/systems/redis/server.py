@@ -1,4 +1,4 @@
-"""Controls the Redis server of one node, and implements failover by Acked's `ReplicaGroup` or by Sentinel."""
+"""Controls the Redis server of one node, and the two kinds of failover: by Acked itself or by Sentinel."""
 
 import contextlib
 import ipaddress
@@ -16,7 +16,7 @@ from nodes.systems.redis.configuration import line
 PROCESS = "server"
 _HAND_OVER_MS = 5000
 _PASSWORDS = ("requirepass", "masterauth")
-"""Every node can become a replica, so both directives are set to the clients' password."""
+"""Both directives are set to the clients' password on every node, because any node can become a replica."""
 _COUNT_ELEMENTS = """
 local count = 0
 for _, key in ipairs(redis.call('KEYS', '*')) do count = count + redis.call('LLEN', key) end
@@ -37,7 +37,7 @@ class RedisServer:
         self.password = parameters.written.get("requirepass", "")
 
     async def has_data(self) -> bool:
-        """Return whether the disk is intact, even if the server has persistence turned off."""
+        """Return whether the disk is intact. This checks redis.conf, which exists even without persistence."""
         return await self.machine.exists(self._file)
 
     async def start(self, primary: Machine) -> Process:
@@ -82,7 +82,7 @@ class RedisServer:
             with contextlib.suppress(NodeError):
                 await self.ask("FAILOVER", "ABORT")
         if (await self.info("replication"))["role"] == "master":
-            raise NodeError(f"{self.machine.name}: FAILOVER gave up on {successor.name}")
+            raise NodeError(f"{self.machine.name}: FAILOVER to {successor.name} did not complete")
         return await self.position()
 
     async def follow(self, primary: Machine) -> None:
@@ -111,7 +111,7 @@ class RedisServer:
 
 
 def quoted(text: str) -> str:
-    """Quote a text so that it is a single argument in a configuration file."""
+    """Quote a string so that it is a single argument in a configuration file."""
     return json.dumps(text, ensure_ascii=False)
 
 
@@ -136,7 +136,7 @@ class SentinelGroup:
         self._newest = (next(iter(servers)), 0)
 
     async def start(self, node: str) -> None:
-        """Start both processes. A node with a blank disk is configured for the newest known primary."""
+        """Start the server and its Sentinel. A node with an empty disk follows the most recent known primary."""
         server = self._servers[node]
         machine, file = server.machine, f"{server.directory}/sentinel.conf"
         sentinel_runs = isinstance(machine, NamedProcesses) and await machine.find_processes("sentinel")
@@ -169,9 +169,9 @@ class SentinelGroup:
         await until("the Sentinels to find each other", complete, timeout_s=None)
 
     async def view(self, node: str) -> tuple[str, int]:
-        """Return the primary and epoch that the Sentinel on `node` reports. If it is down, use the newest seen."""
+        """Return the primary and epoch according to the Sentinel on `node`, or the latest known if it is down."""
         try:
-            # SENTINEL MASTER shows a new epoch before it shows the new address, so ask for the address separately.
+            # SENTINEL MASTER can show the new epoch with the old address, so ask for the address separately.
             epoch = int((await self._state(node))["config-epoch"])
             address, _ = await self._ask(node, "GET-MASTER-ADDR-BY-NAME")
         except NodeError:
@@ -219,7 +219,7 @@ class SentinelGroup:
 
 
 def node_at(servers: Mapping[str, RedisServer], address: str) -> str:
-    """Return the name of the node with an address, however the address is spelled."""
+    """Return the name of the node that has this IP address, in any notation."""
     for node, server in servers.items():
         if ipaddress.ip_address(server.machine.address) == ipaddress.ip_address(address):
             return node

@@ -98,7 +98,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         waits = self._wait.replicas and not self._wait.ignore_count and self._failover != "sentinel"
         if config.configuration:
             self._check_files(len(config.nodes) - 1)
-        self._mode = Mode.SEMI_SYNC_MEMORY if waits else Mode.ASYNC  # Sentinel may promote any replica
+        # With Sentinel, WAIT guarantees nothing, because Sentinel may promote a replica that lacks the write.
+        self._mode = Mode.SEMI_SYNC_MEMORY if waits else Mode.ASYNC
         self._servers: dict[str, RedisServer] = {}
         self._primary_epochs: dict[str, int] = {}  # the epochs of the primaries that have not stepped down
 
@@ -174,7 +175,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         return info.get("valkey_version") or info["redis_version"]
 
     async def settings(self, node: str) -> Sequence[ServerSetting]:
-        """Return a server's settings. Raises UsageError if the user's files have a directive unknown to it."""
+        """Return a server's settings. Raises UsageError if the user's files have an unknown directive."""
         server, files = self._servers[node], self.config.configuration
         for name, origin in files.left_out.items() if files else ():
             if configuration.is_parameter(name) and not await server.ask("CONFIG", "GET", name):
@@ -193,7 +194,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
             and files.left_out.keys() & {"requirepass", "masterauth"} == {"requirepass"}
         ):
             why = (
-                "comes without masterauth, so a replica with this file cannot log in. Acked set no password."
+                "is set without masterauth, so a replica with this file cannot log in. Acked set no password."
             )
             warnings.append(f"{self._parameters.cite('requirepass')} {why}")
         return self._parameters.deployment(cluster, warnings)
@@ -237,7 +238,7 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
         if values[name := "min-replicas-to-write"].isdecimal() and values["min-replicas-max-lag"] != "0":
             parameters.require_replicas(name, int(values[name]), replicas)
         if self._failover == "sentinel" and (name := "replica-priority") in parameters.matched_rules:
-            why = "is 0, so Sentinel would promote no node. Name the file of a server that it may promote"
+            why = "is 0, so Sentinel would promote no node. Pass the file of a server that can be promoted"
             raise parameters.refusal(name, why)
 
 

@@ -18,7 +18,7 @@ _PART_BYTES = 3 << 20  # over SSH, a command's input and output are limited to 4
 class ServiceAccount:
     """A user on one machine. Commands run in `home`, the user's directory on the machine's disk.
 
-    Without root (`rootless`), Acked cannot switch users. It then maps its own user to `user` in a user namespace.
+    If `rootless` is set, Acked cannot switch users, and instead maps its own user to `user` in a user namespace.
     """
 
     def __init__(self, machine: Machine, user: str, env: Mapping[str, str]) -> None:
@@ -68,7 +68,7 @@ class ServiceAccount:
         await self.run("tee", path, stdin=text)
 
     async def replace_data(self, source: str) -> None:
-        """Move `source` to `data`. After a power cut `data` is old, new or absent, but never incomplete."""
+        """Atomically replace the directory `data` with `source`, except that a power cut may leave no `data`."""
         await self.machine.flush(self.home, file_system=True)
         await self.run("rm", "-rf", "data.old")
         await self.run("mv", "--no-target-directory", "--backup=simple", "--suffix=.old", source, "data")
@@ -94,7 +94,7 @@ class ServiceAccount:
             reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
             if done.returncode == _CANNOT_RUN:
                 reason += (
-                    f" (the user {self._user} must be able to reach and run it: move it, to /opt for example)"
+                    f" (the user {self._user} must be able to reach and run it: move it, for example to /opt)"
                 )
             raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
         return done.stdout
@@ -121,9 +121,9 @@ class DataDirectoryCache:
         recipe: Sequence[str],
         initialize: Callable[[], Awaitable[object]],
     ) -> None:
-        """Create `directory` in the account's home from the cache, or else by `initialize`. Raises NodeError.
+        """Create `directory` in the account's home from the cache, or by calling `initialize` on a cache miss.
 
-        `recipe` is the cache key. It must include the server's version, its options and the schema.
+        `recipe` is the cache key, and must include the server's version, options and schema. Raises NodeError.
         """
         # The key includes the machine's type, so that data from an untrusted remote host is never used locally.
         key = repr((type(account.machine), directory, *recipe))

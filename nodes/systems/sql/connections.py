@@ -1,8 +1,8 @@
 """Connections to SQL servers for administrative commands (`AdminPool`) and for workloads (`WorkloadClient`).
 
-A transaction sends one statement for each step. After an error before COMMIT it has definitely failed, because the
-client rolls back or disconnects. An error during COMMIT leaves the outcome unknown, unless the server reports a
-rollback.
+Each step of a transaction is one SQL statement. If an error occurs before COMMIT, the transaction has definitely
+failed, because the client rolls back or disconnects. An error during COMMIT leaves the outcome unknown, unless the
+server reports a rollback.
 
 A counter is stored as a list with one element, so that one statement can read counters and lists together.
 """
@@ -152,7 +152,7 @@ class WorkloadClient:
         return await transact(self._client, self._isolation, steps)
 
     async def get_within(self, key: str, max_lag_ms: int) -> Reply:
-        """Read a list only if the node has caught up with the primary, which satisfies any limit on the lag."""
+        """Read a list, or fail if this node lags behind the primary at all. This satisfies any `max_lag_ms`."""
         try:
             primary = await self._system.status(await self._system.route(0, None))
             own = await self._system.status(self._node)

@@ -45,11 +45,11 @@ class SqlSettings:
 def require_users(system: str, cluster: Cluster) -> None:
     """Raise MissingError unless the machines can run a server as another user."""
     if reason := cluster.missing.get(UserDirectories.__name__):
-        raise MissingError(f"{system} runs as a user of its own: {reason}")
+        raise MissingError(f"{system} must run as a separate Unix user: {reason}")
 
 
 def shared_password() -> str:
-    """Return the password of all accounts. It is random, and is shared by the runs of one Acked command."""
+    """Return the random password that all database accounts use. All runs of one Acked command share it."""
     return sharing.keep("SQL password", secrets.token_hex(16).encode()).decode()
 
 
@@ -80,10 +80,10 @@ class BackedUpServer(SqlServer, Protocol):
     """A server that can also take and restore backups."""
 
     async def back_up(self, source: Machine, name: str) -> None:
-        """Copy the data of the running server on `source` to `name`, in this server's home."""
+        """Back up the running server on `source` into the directory `name` in this server's home directory."""
 
     async def restore(self, name: str) -> None:
-        """Replace the data of the stopped server with the backup `name`. The backup no longer exists afterward."""
+        """Replace the data of the stopped server with the backup `name`. This consumes the backup."""
 
     async def clone(self, primary: Machine) -> None:
         """Restore a fresh backup of the primary."""
@@ -154,14 +154,14 @@ class OperatedSystem(SqlSystem[ServerT]):
         await self._group.form()
 
     async def status(self, node: str) -> NodeStatus:
-        """Return a server's status, with the epoch and the replication state that the group tracks."""
+        """Return a server's status, plus the epoch and the replication state that `ReplicaGroup` tracks."""
         status = await self._servers[node].status()
         counts, epoch = self._group.caught_up(node), self._group.epoch_of(node)
         note = self._group.problems() if status.role is Role.PRIMARY else status.note
         return replace(status, epoch=epoch, counts=counts, joining=self._group.joining(), note=note)
 
     async def route(self, turn: int, current: str | None) -> str:
-        """Move all clients to a new primary at once, as a proxy does."""
+        """Return the current primary. All clients switch to a new one at once, as they would behind a proxy."""
         return self._group.primary
 
     async def promote(self, node: str, *, force: bool = False) -> None:
@@ -189,7 +189,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         """Take a backup of the primary, and keep it on `node`."""
         primary = self._servers[self._group.primary]
         await self._servers[node].back_up(primary.machine, "backup")
-        return f"took a backup of {primary.machine.name}, now at position {await primary.position()}"
+        return f"took a backup of {primary.machine.name}, which is now at log position {await primary.position()}"
 
     async def restore_backup(self, node: str) -> Mapping[str, str]:
         """Restart `node` from its backup. If the node is the primary, the replicas are cloned from it."""
@@ -200,7 +200,7 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
         others = self._servers if node == self._group.primary else ()
         return {
             **dict.fromkeys(others, f"discarded its data, to be cloned from {node}"),
-            node: f"restarted from its backup, and answers at position {position}",
+            node: f"restarted from its backup, and is at log position {position}",
         }
 
     async def reclone(self, node: str) -> str:
@@ -210,4 +210,4 @@ class BackedUpSystem(OperatedSystem[BackedUpT]):
             raise OperationFailed("the primary cannot be cloned from itself")
 
         position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
-        return f"restarted from a clone of {primary.machine.name}, and answers at position {position}"
+        return f"restarted from a clone of {primary.machine.name}, and is at log position {position}"

@@ -1,1 +1,1 @@
-"""SQLite behind a small server: alone on one machine, or as an application of the file mirror."""
+"""SQLite behind a small network server. It runs alone, or on files that `nodes.mirror` replicates."""

@@ -40,7 +40,7 @@ FILES = (
     *(f"nodes/systems/{name}.py" for name in ("__init__", "sqlite/__init__", "sqlite/server")),
     "nodes/mirror",
 )
-"""The source files that a machine needs to run the SQLite server and Acked's file mirror."""
+"""The source files that a machine needs to run the SQLite server and `nodes.mirror`."""
 
 
 class SqliteOptions(PortOptions, frozen=True):
@@ -55,7 +55,7 @@ class SqliteOptions(PortOptions, frozen=True):
 
 
 class SqliteClient:
-    """A client of one server. An operation has failed if there was no connection, or if the server refused it."""
+    """A client of one server. An operation definitely fails if the client cannot connect or the server refuses."""
 
     def __init__(self, machine: Machine, port: int) -> None:
         self._node, self._address = machine.name, (machine.address, port)
@@ -89,7 +89,10 @@ class SqliteClient:
 
 
 class Sqlite:
-    """Runs SQLite, alone or on Acked's file mirror. `code` is the directory of the server's source code."""
+    """Runs the SQLite server, alone or on files that `nodes.mirror` replicates.
+
+    `code` is the directory of the server's source code.
+    """
 
     def __init__(self, options: SqliteOptions, port: int, code: str = OWN_CODE) -> None:
         self._options, self._port, self._code = options, port, code

@@ -38,7 +38,7 @@ def deployment(*arguments):
         ("postgresql", f"max_wal_senders = 0\n{NAMES} = a", "lets 0 of 2"),
         ("postgresql", "max_wal_senders = 1", "--nodes 2"),
         ("postgresql", f"{NAMES} = 'ANY 3 (a, b, c)'", "--nodes 4"),
-        ("postgresql", f"{NAMES} = 'ANY 2 (a)'", "admits 1"),
+        ("postgresql", f"{NAMES} = 'ANY 2 (a)'", "covers only 1"),
         (
             "postgresql",
             f"recovery_min_apply_delay 1h\nsynchronous_commit remote_apply\n{NAMES} a",
@@ -184,7 +184,7 @@ def test_a_binary_log_in_the_group_of_a_version_counts_only_there(version, count
 def test_the_cluster_says_which_node_took_which_name():
     assert deployment("postgresql", f"{NAMES} = 'FIRST 1 (a, b, c)'").cluster[:2] == (
         "Cluster: the primary n1, and the standbys n2 (as a), n3 (as b).",
-        "A commit waits for 1 of n2, n3. No node took c.",
+        "A commit waits for 1 of n2, n3. No node is named c.",
     )
 
 

@@ -115,7 +115,7 @@ def test_the_wait_point_of_mariadb_decides_the_visibility():
         (PostgresSystem, "async", {"parameters": {"work_mem": "1\nport=1"}}, "one line"),
         (PostgresSystem, "async", {"parameters": {"a b": 1}}, "not the name"),
         (PatroniSystem, "quorum", {}, "no mode quorum"),
-        (PatroniSystem, "async", {"patroni": {"synchronous_mode": True}}, "mean the mode semi_sync"),
+        (PatroniSystem, "async", {"patroni": {"synchronous_mode": True}}, "imply the mode semi_sync"),
         (MariaDBSystem, "sync", {}, "no mode sync"),
         (MariaDBSystem, "semi_sync", {"parameters": {"sync_relay_log": 0}}, "mode semi_sync_memory"),
         (MariaDBSystem, "async", {"parameters": {"bind-address": "*"}}, "Acked sets"),

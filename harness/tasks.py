@@ -13,7 +13,7 @@ CLOSE_S = 5.0
 """How long tasks and threads may take to end when their event loop closes."""
 
 stuck: list[object] = []
-"""The cleanup tasks that `run_and_close` abandoned. If there are any, a normal exit of Python would hang."""
+"""The cleanup tasks that `run_and_close` gave up waiting for. If there are any, Python would hang on exit."""
 
 
 def run_and_close(
@@ -54,7 +54,7 @@ async def together(work: Iterable[Awaitable[T]]) -> tuple[T, ...]:
 async def run_to_completion(work: Coroutine[Any, Any, T]) -> T:
     """Run `work` to completion, and defer any cancellation of the caller until then.
 
-    An error of `work` takes precedence over the cancellation.
+    If `work` raises an exception, that exception is raised instead of the CancelledError.
     """
     task = asyncio.ensure_future(work)
     cancelled: asyncio.CancelledError | None = None

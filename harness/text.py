@@ -53,7 +53,7 @@ def suggest(wrong: str, allowed: Iterable[str]) -> str:
 
 
 def quoted(text: str) -> str:
-    """Return a string in quotes, so that "17" differs from 17. A plain name is returned without quotes."""
+    """Quote a string, so that "17" is not mistaken for the number 17. A plain name is returned without quotes."""
     return str(text) if _NAME.fullmatch(text) else f'"{text}"'
 
 
@@ -63,12 +63,12 @@ def escape_invisible(text: str) -> str:
 
 
 def escape_json(text: str) -> str:
-    """Return compact JSON with the same meaning, and with escapes in place of invisible characters."""
+    """Replace the invisible characters in compact JSON text with JSON escapes."""
     return _UNSEEN.sub(lambda found: json.dumps(found[0])[1:-1], text)
 
 
 def visible(value: object) -> object:
-    """Escape a plain string for a template. Markup and other values pass unchanged."""
+    """Escape the invisible characters of a plain `str`. Return HTML markup and all other values unchanged."""
     return escape_invisible(value) if type(value) is str else value
 
 
@@ -87,12 +87,12 @@ def _brief(word: str) -> str:
 
 
 def duration_s(text: str) -> int:
-    """Return the seconds of a duration. Raises ValueError."""
+    """Parse a duration such as `10m` into seconds. Raises ValueError."""
     return _with_unit(text, {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}, "10m")
 
 
 def size_bytes(text: str) -> int:
-    """Return the bytes of a size. Raises ValueError."""
+    """Parse a size such as `10G` into bytes. Raises ValueError."""
     return _with_unit(text, {"M": 10**6, "G": 10**9, "T": 10**12}, "10G")
 
 

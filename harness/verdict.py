@@ -18,7 +18,7 @@ NOT_APPLICABLE = "not applicable"
 
 
 class FailOn(enum.StrEnum):
-    """The values of `--fail-on`: the least severe outcome that makes a command with many runs fail."""
+    """The values of `--fail-on`. Each is the least severe outcome for which `acked` exits with a nonzero code."""
 
     FAILED = "failed"
     ERROR = "error"
@@ -28,8 +28,8 @@ class FailOn(enum.StrEnum):
     def exit_code(self, verdict: Verdict, *, interrupted: bool, flaky: bool, some_passed: bool) -> "ExitCode":
         """Return the exit code for the combined verdict. `flaky` means that a run passed only when it was retried.
 
-        An outcome below the threshold is ignored only if some test case passed. Otherwise a job that tested
-        nothing would succeed.
+        An outcome that is less severe than this value is ignored, but only if some test case passed. Without that
+        condition, a CI job that tested nothing would succeed.
         """
         if self is FailOn.FLAKY:
             verdict = merge((verdict, Verdict.INCONCLUSIVE)) if flaky else verdict
@@ -55,8 +55,8 @@ _RANK = {Verdict.PASSED: 0, Verdict.INCONCLUSIVE: 1, Verdict.ERROR: 2, Verdict.F
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
     """Return the worst verdict, or `inconclusive` if there are none.
 
-    A violation outranks everything, because nothing else in the run can undo it. An error comes next, because it
-    may hide a violation.
+    `failed` is the worst, because a violation stands whatever else happened in the run. `error` comes next,
+    because an error may hide a violation.
     """
     return max(verdicts, key=_RANK.__getitem__, default=Verdict.INCONCLUSIVE)
 

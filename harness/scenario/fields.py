@@ -1,7 +1,7 @@
 """Validates the fields of a YAML document, and collects all errors so that they can be reported together.
 
-A *reader* converts one YAML node to a value or raises InvalidValue. `Validator` applies readers and plugins to
-nodes, and records each error with its file, line and field.
+A *reader* converts one YAML node to a value or raises InvalidValue. `Validator` calls the readers, builds the
+plugins that the document names, and records each error with its file, line and field.
 """
 
 import ipaddress
@@ -30,35 +30,38 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,79}")
 
 
 class Validator:
-    """Collects the mistakes of one document. Relative paths in the document start at `base`."""
+    """Collects the errors of one document. Paths in the document are relative to `base`."""
 
     def __init__(self, root: YamlNode, what: str, base: Path) -> None:
         self._root = root
         self.base = base
         self.problems: list[Problem] = []
         if not isinstance(root.value, dict):
-            self.reject(root, f"{what} is a mapping of fields, this is {root}")
+            self.reject(root, f"{what} must be a mapping of fields, but this is {root}")
             self.finish()
 
     def finish(self) -> None:
-        """Raise ScenarioError if there were mistakes."""
+        """Raise ScenarioError if any error was recorded."""
         if self.problems:
             raise ScenarioError(self.problems, self._root.plain())
 
     def valid(self, *fields: str) -> bool:
-        """Return whether these top-level fields are free of mistakes so far."""
+        """Return whether these top-level fields have no errors so far."""
         return not any(problem.field.partition(".")[0] in fields for problem in self.problems)
 
     def reject(self, node: YamlNode, message: str) -> None:
-        """Record a mistake at the position of a value."""
+        """Record an error at the position of a value."""
         self.problems.append(Problem(node.where, node.path, message))
 
     def reject_key(self, node: YamlNode, message: str) -> None:
-        """Record a mistake at the position of a value's key."""
+        """Record an error at the position of a value's key."""
         self.problems.append(Problem(node.key_where or node.where, node.path, message))
 
     def table(self, table: YamlNode, allowed: Readers, homes: Mapping[str, str] = {}) -> dict[str, Any]:
-        """Return a mapping's valid values, and reject unknown keys. `homes` maps misplaced keys to parents."""
+        """Return a mapping's valid values, and reject unknown keys.
+
+        `homes` maps each key that users often misplace to the field under which it belongs.
+        """
         if not isinstance(table.value, dict | None):
             self.reject(table, f"{table} is not a mapping; allowed fields: {', '.join(allowed)}")
         advice = ""
@@ -72,12 +75,12 @@ class Validator:
         return self.read_all(table, allowed)
 
     def require(self, table: YamlNode, key: str, advice: str) -> None:
-        """Record a missing key."""
+        """Record an error if `key` is missing."""
         if key not in table.keys:
             self.reject(table[key], f"missing; {advice}")
 
     def read(self, node: YamlNode, reader: Reader[T]) -> T | None:
-        """Return the value of a node, or None after a mistake."""
+        """Return the value of a node. If it is invalid, record the error and return None."""
         try:
             return reader(node)
         except InvalidValue as error:
@@ -94,7 +97,7 @@ class Validator:
         return resolve_path(name, self.home(node))
 
     def home(self, node: YamlNode) -> Path:
-        """Return the base directory for a node's paths. For a command-line value, it is the working directory."""
+        """Return the directory that a node's paths are relative to. Options use the working directory."""
         return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
@@ -102,14 +105,14 @@ class Validator:
     ) -> T | None:
         """Build a plugin and return it, or return None if it is unknown or refuses its options.
 
-        `named` is the node that names the plugin. The `options` nodes are searched for the position of a rejected
-        setting. `also` lists further valid keys, for spelling suggestions.
+        `named` is the node that names the plugin. If the plugin rejects a setting, its position is looked up in
+        the `options` nodes. `also` lists further valid keys, for spelling suggestions.
         """
         try:
             return build()
         except SettingError as error:
             self.reject_setting(error, named, *options, also=also)
-        except ScenarioError as error:  # the mistakes are in a file that the document names
+        except ScenarioError as error:  # the errors are in another file, to which this document refers
             self.problems += error.problems
         except UsageError as error:
             self.reject_key(named, str(error))
@@ -118,7 +121,7 @@ class Validator:
     def reject_setting(
         self, error: SettingError, named: YamlNode, *options: YamlNode, also: Iterable[str] = ()
     ) -> None:
-        """Record a setting that a plugin has rejected. The other arguments are the same as for `plugin`."""
+        """Record a setting that a plugin has rejected. See the method `plugin` for the other arguments."""
         table = next((each for each in options if each.locate(error.field) is not None), options[0])
         where = table.locate(error.field) or named.key_where or named.where
         message = f"{error}{_spelling_hint(error, options[0], also)}"

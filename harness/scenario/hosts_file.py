@@ -58,7 +58,7 @@ def load(path: Path) -> Hosts:
 
 
 def of_options(nodes: Sequence[str]) -> Hosts:
-    """Return the hosts that `--node` options name; raises UsageError."""
+    """Return the hosts given with `--node`. Raises UsageError."""
     hosts = []
     for text in nodes:
         try:
@@ -69,11 +69,11 @@ def of_options(nodes: Sequence[str]) -> Hosts:
 
 
 def _parse(text: str) -> dict[str, Any]:
-    """Parse `[user@]host[:port]` into fields of `Host`. Raises InvalidValue."""
     found = _DESTINATION.fullmatch(text)
     if found is None or int(found["port"] or 1) not in range(1, 65536) or not _is_ipv6(found["ipv6"] or "::"):
         raise InvalidValue(
-            "expected user@host:port, where user and port may be left out; before a port, an IPv6 address is in []"
+            "expected user@host:port, where user and port may be left out; "
+            "put an IPv6 address in [] if a port follows it"
         )
     host = found["ipv6"] or found["bracketed"] or found["host"]
     values = {"host": host, "user": found["user"], "port": int(found["port"] or 0)}
@@ -93,7 +93,7 @@ def _read_host(defaults: Mapping[str, Any], validator: Validator, node: YamlNode
         values = _parse(node.value)
     elif isinstance(node.value, dict):
         values = _read(node, _OF_HOST, validator)
-        validator.require(node, "host", "a name, an alias of ssh_config or an address")
+        validator.require(node, "host", "give a host name, an alias from ssh_config or an IP address")
     else:
         raise InvalidValue(f"{node} is neither user@host:port nor a mapping")
     return Host(**{**defaults, **values}) if "host" in values else None

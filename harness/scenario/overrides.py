@@ -1,7 +1,7 @@
 """Applies changes from the command line to a scenario, such as `--set settings.k=2` and `--seed 7`.
 
-An override replaces a value in the document before validation, so the usual rules apply to it. An error message
-about the value names the option instead of a line of the file.
+An override replaces a value in the YAML document before validation, so it is validated like any other value. If it
+is invalid, the error message names the option instead of a line of the file.
 """
 
 from collections.abc import Sequence
@@ -34,7 +34,7 @@ def of_value(label: str, path: str, value: object) -> Override:
 
 
 def of_set(text: str) -> Override:
-    """Read the argument of `--set`, `key=value` with the value in YAML; raises ScenarioError."""
+    """Parse the argument of `--set`, which has the form `key=value` with a YAML value. Raises ScenarioError."""
     label = f"--set {text}"
     path, equals, value = text.partition("=")
     if not equals or not all(path.split(".")):
@@ -42,7 +42,7 @@ def of_set(text: str) -> Override:
         raise ScenarioError([problem])
     if path == "faults":
         raise ScenarioError(
-            [Problem(label, path, "faults are changed one by one, as in --set faults.0.at_s=1.5")]
+            [Problem(label, path, "change one field of one fault at a time, as in --set faults.0.at_s=1.5")]
         )
     node = yaml_document.read(value, label, lines=False)
     return Override(label=label, path=tuple(path.split(".")), node=node)

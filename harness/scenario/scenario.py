@@ -83,11 +83,11 @@ class Precondition(Struct, frozen=True, omit_defaults=True):
 
     that: PreconditionKind
     of: str | None = None
-    """The name of the step whose target nodes the precondition is about."""
+    """The name of a step. The precondition applies to the nodes that this step targets."""
     since: str | None = None
-    """The name of a step. Only events after its injection count."""
+    """The name of a step. Only events after that step's fault was injected count."""
     after: str | None = None
-    """The name of a step. Only events after its heal count."""
+    """The name of a step. Only events after that step's fault was healed count."""
     count: int = 1
     """How many events are required."""
     seconds: float = 0.0
@@ -118,7 +118,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     fault: str
     otherwise: str | None = None
-    """A fault to inject, without options, if the backend does not support `fault` (`or` in YAML)."""
+    """The fallback fault (`or` in YAML). It is injected without options if the backend lacks `fault`."""
     target: str | None = None
     """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+"."""
     at_s: float
@@ -128,11 +128,11 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     when: Condition | None = None
     """A condition that the injection waits for."""
     until: Condition | None = None
-    """A condition that the heal waits for."""
+    """A condition that must be true before the fault is healed."""
     before: tuple[Precondition, ...] = ()
-    """The preconditions that the injection waits for. They are awaited before the condition `when`."""
+    """The preconditions that the injection waits for, before it waits for `when`."""
     during: tuple[Precondition, ...] = ()
-    """The preconditions that the heal waits for. By default, only events after the injection count."""
+    """The preconditions to meet before the fault is healed. By default, only events after the injection count."""
     wait_s: float | None = None
     """The maximum duration of each wait. The scenario's clock is paused while a step waits."""
     optional: bool = False
@@ -200,10 +200,10 @@ class Scenario(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Any] = {}
     """the settings of the system"""
     guarantee: Guarantee | None = None
-    """`no acknowledged write is lost` forbids every loss, even one that the mode permits.
-    `no acknowledged or read write is lost` also forbids the loss of whatever a read has shown"""
+    """a stricter guarantee than the mode's. With `no acknowledged write is lost`, every such loss is a violation.
+    `no acknowledged or read write is lost` also protects every write that a read has returned"""
     workload: str = "append"
-    """a workload's name, or a mapping with `name` and the next four fields"""
+    """a workload's name, or a mapping with `name`, `clients`, `rate`, `quiet_s` and the workload's own options"""
     workload_options: Mapping[str, Any] = {}
     """the workload's own options"""
     clients: int = 8
@@ -217,23 +217,23 @@ class Scenario(Struct, frozen=True, kw_only=True):
     operation_timeout_s: float = 1.0
     """how long a client waits for an answer; after that, the outcome is unknown"""
     keep_clients: bool = False
-    """keep a client after an unknown outcome, as an application does, if the client allows that"""
+    """reuse a client after an operation with an unknown outcome, if the client supports that"""
     ready_s: float = 60.0
     """how long the system may take to start"""
     recovery_s: float = 20.0
-    """how long the system may take after the last heal to acknowledge writes again"""
+    """how long the system may take to acknowledge writes again after the last fault is healed"""
     log_limit_mb: int = LOG_LIMIT_MB
-    """the maximum size of each log, and of each node's evidence"""
+    """the maximum size of each log file, and of the events that each node records"""
     seed: int = 0
     """the seed of all random choices"""
     faults: tuple[FaultStep, ...] = ()
     """the fault plan: a list of steps"""
     final_power_cut: bool = False
-    """if the run passes after its recovery, cut the power of all nodes, and then recover, read and check again"""
+    """if the run passes, cut the power of all nodes, and then repeat the recovery, final reads and checks"""
     does_not_apply: str = ""
     """why the scenario is not applicable to the mode; if set, the scenario is not run and does not count"""
     generated: bool = False
-    """the fuzzer chose the faults, so a fault without effect does not make the run inconclusive"""
+    """whether the fuzzer chose the faults; if so, a fault without effect does not make the run inconclusive"""
     checkers: tuple[CheckerSpec, ...] = ()
     """additional checkers, with their options"""
     expect: Mapping[str, Any] = {}

@@ -99,7 +99,7 @@ def load(path: Path, changes: Sequence[Override] = ()) -> Scenario:
 
 
 def change(scenario: Scenario, changes: Sequence[Override], *, mode: bool = True) -> Scenario:
-    """Apply changes to a scenario and validate the result. Raises ScenarioError. See `plain` for `mode`."""
+    """Apply changes to a scenario and validate the result. Raises ScenarioError. `mode` is passed to `plain`."""
     return parse(plain(scenario, mode=mode), "", changes)
 
 
@@ -131,7 +131,8 @@ def build(
         mode = system.contract().mode
         if "mode" in root.keys and mode is not scenario.mode:
             validator.reject(
-                root["mode"], f"the configuration means {mode}, not {scenario.mode}: leave it out"
+                root["mode"],
+                f"the configuration implies {mode}, not {scenario.mode}: remove the field `mode`",
             )
         scenario = replace(scenario, mode=mode)
     if validator.valid("workload"):
@@ -153,8 +154,8 @@ def dump(scenario: Scenario) -> str:
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     """Return the fields of a scenario as they are written in a file.
 
-    With a server configuration, the mode is normally omitted, because parsing derives it again. It is included
-    only if `mode` is true and the configuration has been checked against a running server.
+    If the scenario has a server configuration (`config`), the field `mode` is omitted, because parsing derives it.
+    It is kept only if the argument `mode` is true and a running server has confirmed the configuration.
     """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
@@ -197,7 +198,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:
-    """Read the configuration files that a scenario names, or the sanitized copy that `dump` has embedded."""
+    """Read the field `config`. It names configuration files, or holds the sanitized copy that `dump` wrote."""
     try:
         maker = plugins.load(System, system)
         if not issubclass(maker, ConfigurableSystem):
@@ -280,7 +281,7 @@ _ABOUT_A_NODE = (
     PreconditionKind.REBUILDING,
 )
 _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
-"""The attributes of FaultStep for keys that are Python keywords."""
+"""Maps the YAML keys that are Python keywords to their attributes in FaultStep."""
 
 _MOST_ROUNDS = 10_000
 
@@ -372,7 +373,7 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         message = f"{step.at_s:g} s is not before the clients stop (time_limit_s: {scenario.time_limit_s:g})"
         validator.reject(node["at_s"], message)
     if step.until and step.for_s is None:
-        validator.reject(node["until"], "needs for_s, the least time for which the fault lasts")
+        validator.reject(node["until"], "needs for_s, the minimum duration of the fault")
     if step.wait_s and not step.longest_wait_s:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
     if step.otherwise and step.otherwise not in (NOTHING, *(known := plugins.installed("acked.faults"))):
@@ -403,7 +404,9 @@ def _check_names(steps: Sequence[FaultStep], nodes: Sequence[YamlNode], validato
                 validator.reject(target, f"no step is called '{token}'{listing}")
             elif token in bound and bound[token] >= (step.at_s, index):
                 validator.reject(
-                    target, f"'{token}' is bound at {bound[token][0]:g} s, not before {step.at_s:g} s"
+                    target,
+                    f"'{token}' must be an earlier step, but it begins at {bound[token][0]:g} s "
+                    f"and this step begins at {step.at_s:g} s",
                 )
 
 

@@ -1,8 +1,8 @@
 """Parses YAML into nodes that know their line and column, for use in error messages.
 
-A file is one document of mappings with plain keys, sequences and scalars. Scalars follow the core schema of YAML
-1.2, so `yes`, `on` and `1:30` are text. Tags are refused. Aliases work, but size, depth and the number of
-expanded nodes are limited, so that a file cannot exhaust memory ("billion laughs").
+A file must contain one document, without tags. Scalars follow the core schema of YAML 1.2, so `yes`, `on` and
+`1:30` are text. Aliases are allowed. The file's size, its depth and its number of nodes after alias expansion are
+limited, so that it cannot exhaust memory (the "billion laughs" attack).
 """
 
 import re
@@ -54,7 +54,7 @@ class InvalidValue(Exception):
 
 
 def hint(wrong: str, allowed: Iterable[str]) -> str:
-    """Return the end of a message about `wrong`: the closest valid spelling and the allowed values."""
+    """Return a suffix for an error message. It suggests a spelling for `wrong` and lists the allowed values."""
     names = tuple(allowed)
     if not names:
         return ""
@@ -101,7 +101,7 @@ class YamlNode:
         return replace(node, path=f"{self.path}.{key}" if self.path else key)
 
     def locate(self, path: str) -> str | None:
-        """Return the position of the deepest key along a dotted path that is present in the document."""
+        """Follow a dotted path as far as its keys exist, and return the position of the last key found."""
         key, _, rest = path.partition(".")
         return (self[key].locate(rest) or self[key].key_where) if key in self.keys else None
 
@@ -293,14 +293,14 @@ def quote(value: Any) -> str:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes no aliases, and quotes any text that `read` would take for another type."""
+    """A dumper that writes no aliases, and quotes any string that `read` would parse as another type."""
 
     def ignore_aliases(self, data: Any) -> bool:
         return True
 
 
 _LINE_BREAKS = "\n\r\x85\u2028\u2029"
-"""The line breaks of YAML 1.1. Only double quotes preserve them and the spaces next to them."""
+"""The characters that YAML 1.1 treats as line breaks. Text that contains one must be double-quoted."""
 
 
 def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:

@@ -1,7 +1,8 @@
 """The options, the marker, the fixtures and the hooks of the pytest plugin.
 
 A project enables the plugin with `addopts = -p harness.testing.plugin`. The rest of Acked is imported only when a
-fixture is used, so that the project's other tests start quickly and never clash with Acked's package names.
+fixture is used. The project's other tests thus start quickly, and work even if the project has a package with the
+same name as one of Acked's.
 """
 
 import argparse
@@ -43,7 +44,9 @@ def _refuse_old_option(_: str) -> NoReturn:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
-    config.addinivalue_line("markers", "acked(scenario=None, **fields): the scenario of Acked's fixtures")
+    config.addinivalue_line(
+        "markers", "acked(scenario=None, **fields): the scenario that Acked's fixtures run"
+    )
 
 
 @pytest.fixture
@@ -57,7 +60,7 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
     marked: dict[str, Any] = {}
     for marker in reversed(list(request.node.iter_markers("acked"))):
         if len(marker.args) > 1:
-            pytest.fail("the marker `acked` takes one scenario file, and fields by name", pytrace=False)
+            pytest.fail("the marker `acked` takes one scenario file; pass fields as keywords", pytrace=False)
         marked |= dict(zip(("scenario",), marker.args, strict=False)) | dict(marker.kwargs)
     forced = {"backend": option.acked_backend, "seed": option.acked_seed}
     fixture = request.node.stash[_ACKED] = Acked(
@@ -90,7 +93,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Attach the HTML reports of a failed test's runs to its output, to JUnit XML, and to pytest-html's report."""
+    """If a test fails, link Acked's HTML reports from its output, from JUnit XML and from pytest-html."""
     report = yield
     if report.failed and _ACKED in item.stash:
         item.stash[_ACKED].close()

@@ -1,7 +1,7 @@
 """The objects that the pytest fixtures provide: `Acked`, `LiveCluster` and `FinishedRun`.
 
-Each run executes `acked run` in a child process, because the local backend enters new Linux namespaces, which only
-a single-threaded process can do.
+Each run executes `acked run` in a child process. The local backend has to enter new Linux namespaces, which
+requires a single-threaded process, and pytest's process may have threads.
 """
 
 import contextlib
@@ -80,7 +80,7 @@ class _Child:
                 stdout=stdout,
                 stderr=stderr,
                 pass_fds=[theirs.fileno()],
-                start_new_session=True,  # keep Ctrl-C from the child; `stopping_on_errors` signals it instead
+                start_new_session=True,  # Ctrl-C must not reach the child, which `stopping_on_errors` terminates
             )
 
     def wait(self) -> None:
@@ -150,9 +150,9 @@ class LiveCluster:
         return self._injection(steering.InjectRequest(step))
 
     def heal(self, injection: Injection) -> Injection:
-        """Heal a fault, and return its injection with all evidence. Fails the test if healing fails."""
+        """Heal a fault, and return its `Injection` with the evidence of its effect. Fails the test on an error."""
         if not any(injection is own for own in self._injections):
-            pytest.fail("heal() takes an injection that inject() of the same cluster returned")
+            pytest.fail("heal() takes a value that inject() returned for the same cluster")
         return self._injection(steering.HealRequest(injection.id))
 
     def finish(self) -> FinishedRun:
@@ -206,7 +206,7 @@ class Acked:
         """Start a cluster and its clients, and return when the system has acknowledged a client's write."""
         checked = self._scenario(scenario, fields)
         if checked.faults:
-            pytest.fail("the test injects a live cluster's faults itself: pass faults=[], or use acked.run()")
+            pytest.fail("start() does not run a scenario's faults: pass faults=[], or use acked.run()")
         cluster = LiveCluster(self._spawn(checked, steered=True), self.base)
         self._clusters.append(cluster)
         cluster.wait(0)

@@ -1,9 +1,9 @@
 """Builds the table that compares the async, semi-sync and sync modes, from the measurements of `acked verify`.
 
-The numbers of copies and of lost writes come from the *matrix*, which runs each mode in each fault scenario.
-Latency is measured in one extra test case per mode. That test case injects a round-trip time of 2 ms and then of
-20 ms, slows down one replica, and finally kills that replica. Without the injected delays, the differences between
-the modes would be smaller than the noise. A value that no run measured is shown as "not measured".
+The *matrix* runs each mode in each fault scenario. It shows how many copies a write has when it is acknowledged,
+and how many writes are lost. Latency is measured in one extra test case per mode, which raises the round-trip time
+to 2 ms and then to 20 ms, slows down one replica, and finally kills that replica. Without the added delay, the
+differences between the modes would be smaller than the noise.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,7 +28,7 @@ FEWEST_WRITES = 5
 
 _PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
 _TEST_CASE = "latency"
-# A plan with a `when` condition runs its steps strictly in order, so these cannot overlap on a slow host.
+# One `when` condition makes the whole plan run strictly in order, so these steps cannot overlap on a slow host.
 _NEAR = FaultStep(
     fault="flaky",
     target="all",
@@ -106,7 +106,7 @@ class _ModeRuns(Struct, frozen=True):
     by_name: Mapping[str, RunResult]
 
     def fault_scenario(self, name: str) -> tuple[str, RunResult]:
-        """Return the test case's name and result. Raises _Unmeasured unless it passed or lost writes."""
+        """Return the test case name and result for a fault scenario. It must have passed or lost writes."""
         for test_case, result in self.matrix:
             if test_case.fault == name and (
                 result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
@@ -128,7 +128,7 @@ class _ModeRuns(Struct, frozen=True):
             raise _Unmeasured("a failover disturbed the run", name)
         found = next((each for each in result.stretches if each.injection == step.bind), None)
         if found is None or found.called < FEWEST_WRITES:
-            raise _Unmeasured("too few writes were called", name)
+            raise _Unmeasured("too few writes were attempted", name)
         return name, found
 
 
@@ -149,7 +149,7 @@ def _copies(runs: _ModeRuns) -> MeasuredValue:
     if not found:
         raise _Unmeasured("no node reported its copies")
     fewest, _, test_case = min(found, key=lambda each: each[0])
-    detail = f"the fewest among {sum(writes for _, writes, _ in found):,} writes"
+    detail = f"the minimum over {sum(writes for _, writes, _ in found):,} writes"
     return MeasuredValue(f"{fewest} of {test_case.scenario.nodes} disks", detail, test_case.name)
 
 

@@ -37,10 +37,10 @@ BRIEF_S = 0.2
 """The time that a request is given to reach a server."""
 
 _FIRST_WAITS = 8
-"""`_cancel` cancels calls after 1, 2, … up to this many event loop iterations, while they are connecting."""
+"""To interrupt calls while they connect, `_cancel` cancels them after 1, 2, … `_FIRST_WAITS` loop iterations."""
 
 _FIRST_EPHEMERAL_PORT = 32768
-"""The first port that the kernel assigns automatically. An adapter need not declare ports from here on."""
+"""The first port that the kernel assigns automatically. An adapter must declare only the ports below it."""
 
 
 class StepResult(NamedTuple):
@@ -140,7 +140,7 @@ async def _ports(subject: SystemUnderTest) -> str:
 async def _write(subject: SystemUnderTest) -> str:
     reply = await subject.eventually(subject.write)
     if reply.node is None:
-        raise _Missing("a Reply without `node` cannot show a failover")
+        raise _Missing("without `node` in the Reply, Acked cannot see that a failover happened")
     return f"{reply.node} acknowledged an append"
 
 
@@ -202,7 +202,7 @@ async def _waiting(subject: SystemUnderTest) -> str:
     """Pause enough replicas to block a write, and check that reads hide the write if the contract requires it."""
     contract = subject.system.contract()
     if contract.copies.count == 1 or contract.reads.visibility is api.Visibility.ON_APPLY:
-        return "the contract lets reads show a write that has no other copy"
+        return "the contract lets reads show a write before it is replicated"
     await subject.settle()
     primary, element = subject.primary, next(subject.numbers)
     replicas, running = [node for node in subject.nodes if node != primary], contract.copies.count - 2
@@ -232,17 +232,17 @@ async def _waiting(subject: SystemUnderTest) -> str:
         ended = write.done()
     await asyncio.wait({write})
     if (write.exception() is None or contract.copies.degrades) and ended:
-        return "the write did not wait for its copies; `acked verify` checks that"
+        return "the write did not wait for the paused replicas; `acked verify` checks whether it should"
     for (f, node), fix in itertools.compress(fixes.items(), shown):
         raise AdapterError(
             f"{f} on {node} shows a write that still waits for its copies, which the contract forbids: "
             f"read only committed writes, or set {fix} in the contract"
         )
-    return "no read shows a waiting write, unless the contract allows it"
+    return "reads show an unacknowledged write only where the contract allows it"
 
 
 async def _write_timeout(subject: SystemUnderTest) -> str:
-    """Send a write to paused servers. If the adapter reports a definite failure, it must never take effect."""
+    """Check that a write to paused servers never takes effect if the adapter reported a definite failure."""
     await subject.settle()
     element = next(subject.numbers)
     async with subject.client() as client:
@@ -255,21 +255,21 @@ async def _write_timeout(subject: SystemUnderTest) -> str:
     if not isinstance(outcome, BaseException):
         if not subject.system.ports:
             return "the database is embedded, so no client waits for a server"
-        raise AdapterError("an append was acknowledged while all servers were stopped")
+        raise AdapterError("an append was acknowledged while all servers were paused")
     if status is not None:
         raise (
             status
             if isinstance(status, AdapterError)
-            else AdapterError("status answered for a stopped server")
+            else AdapterError("`status` returned a result for a paused server")
         )
     if not isinstance(outcome, OperationFailed):
-        return "an append to a stopped server has an unknown outcome"
+        return "an append to a paused server has an unknown outcome"
     await subject.eventually(subject.write)
     if element in (await subject.eventually(lambda: subject.call("get", KEY))).value:
         raise AdapterError(
-            "an append raised OperationFailed and happened later: raise another error for a timeout"
+            "an append raised OperationFailed but took effect later: raise a different exception for a timeout"
         )
-    return "an append to a stopped server failed, and did not happen later"
+    return "an append to a paused server failed, and did not take effect later"
 
 
 async def _resume(subject: SystemUnderTest) -> str:
@@ -287,12 +287,12 @@ async def _kill(subject: SystemUnderTest) -> str:
         raise StepUnsupportedError("these machines cannot kill processes")
     if not await machine.kill() or await subject.status(node) is not None:
         raise AdapterError(
-            f"{node} survives a kill: start the server with machine.start, and ask it for its status"
+            f"{node} survives a kill: start the server with `machine.start`, and make `status` query the server"
         )
     (read,) = await asyncio.gather(subject.call("peek", [KEY], node=node), return_exceptions=True)
     if isinstance(read, Reply) and subject.system.ports:  # an embedded database needs no server
         raise AdapterError(
-            f"peek on the killed node {node} succeeded: a client of one node must read only that node"
+            f"peek on the killed node {node} succeeded: a read that names a node must not go to another node"
         )
     return f"{node} does not answer after a kill"
 
@@ -300,7 +300,7 @@ async def _kill(subject: SystemUnderTest) -> str:
 async def _compare(subject: SystemUnderTest) -> str:
     system, others = subject.system, [node for node in subject.nodes if node != subject.killed]
     if not plugins.implements(system, System.compare):
-        raise _Missing("without `compare`, the status decides which replica is the most advanced")
+        raise _Missing("without `compare`, Acked uses `status` to find the most advanced replica")
     if len(others) < 2:
         raise _Missing("comparing needs two replicas")
 
@@ -321,7 +321,7 @@ async def _fail_over(subject: SystemUnderTest) -> str:
         raise _Missing("the other nodes are too few for a failover")
     if contract.failover.kind is Failover.MANUAL:
         if not plugins.implements(system, System.promote):
-            raise _Missing("without `promote`, no run can show what a failover loses")
+            raise _Missing("without `promote`, Acked cannot test whether a failover loses writes")
         await system.promote(others[0])
     if subject.is_needed(subject.killed):
         await _restart(subject, subject.killed)
@@ -352,7 +352,7 @@ async def _stop(subject: SystemUnderTest) -> str:
 
 async def _switch_over(subject: SystemUnderTest) -> str:
     if not plugins.implements(subject.system, System.switch_over):
-        return "without `switch_over`, `acked verify` offers no switchover"
+        return "without `switch_over`, `acked verify` does not test switchovers"
     await subject.settle()
     awaited = (await status_of(subject.system, subject.primary)).awaited
     if not (successor := next(iter(awaited), _replica(subject))):
@@ -383,29 +383,29 @@ async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> ap
 
 
 async def _timeouts(subject: SystemUnderTest) -> str:
-    """Compare the declared timeouts with the duration of a failover. Measure again if it was too slow."""
+    """Check that a failover is as fast as the declared timeouts imply. A slow failover is measured twice."""
     contract = subject.system.contract()
     others = [node for node in subject.cluster.machines if node != subject.primary]
     if contract.failover.kind is Failover.MANUAL or not contract.elects(others):
-        return "no timeout replaces the primary"
+        return "the system has no automatic failover to measure"
     took_s = await _time_failover(subject)
     if took_s > subject.failover_s:
         took_s = min(took_s, await _time_failover(subject))
-    took = f"a silent primary was replaced after {took_s:.1f} s"
+    took = f"an unresponsive primary was replaced after {took_s:.1f} s"
     declared = (
         f"the longest of the `timeouts` is {subject.longest_timeout_s:g} s"
         if subject.longest_timeout_s
-        else "`timeouts` has none"
+        else "`timeouts` is empty"
     )
     if took_s > subject.failover_s or not subject.longest_timeout_s:
         raise AdapterError(
-            f"{took}, but {declared}. Fault scenarios would end too early: declare that timeout"
+            f"{took}, but {declared}. Fault scenarios would end too early: declare the failover timeout"
         )
     return f"{took}, and {declared}"
 
 
 async def _time_failover(subject: SystemUnderTest) -> float:
-    """Pause the primary and time the failover. After a kill, peers would notice without waiting for a timeout."""
+    """Pause the primary and time the failover. A kill would close its connections and so bypass the timeouts."""
     await subject.settle()
     loop = asyncio.get_running_loop()
     others = tuple(node for node in subject.nodes if node != subject.primary)
@@ -415,11 +415,10 @@ async def _time_failover(subject: SystemUnderTest) -> float:
             await asyncio.sleep(BRIEF_S / 2)
             if (took_s := loop.time() - began_s) > subject.failover_s + subject.scenario.recovery_s:
                 if subject.is_needed(subject.primary):
-                    raise _Missing("the other nodes are too few to replace a silent primary")
+                    raise _Missing("the other nodes are too few to replace an unresponsive primary")
                 raise AdapterError(
-                    f"a silent primary was not replaced within {took_s:.0f} s: "
-                    f"declare the timeout in `timeouts`, "
-                    "or a manual `failover` in the contract"
+                    f"an unresponsive primary was not replaced within {took_s:.0f} s: "
+                    "declare the failover timeout in `timeouts`, or declare a manual `failover` in the contract"
                 )
         # Kill the old primary. Resuming it would test the database's fencing, which is not the adapter's job.
         if isinstance(machine := subject.cluster.machines[subject.primary], api.Killable):
@@ -434,7 +433,7 @@ async def _order(subject: SystemUnderTest) -> str:
     manual = system.contract().failover.kind is Failover.MANUAL
     replicas = sorted((node for node in subject.nodes if node != subject.primary), key=subject.is_needed)
     if not (manual and plugins.implements(system, System.compare)) or len(replicas) < 2:
-        return "`compare` chooses no replica at a failover"
+        return "`compare` is not used to choose a replica for promotion"
     if not isinstance(cluster, api.Switch):
         raise StepUnsupportedError("this network cannot be partitioned")
     behind, ahead = replicas[:2]
@@ -475,7 +474,7 @@ async def _version(subject: SystemUnderTest) -> str:
     return version
 
 
-_STEPS = (  # the name, the step, and whether the later steps depend on it
+_STEPS = (  # Each entry has a name, a function, and whether the later steps depend on this one.
     ("start", _start, True),
     ("ports", _ports, False),
     ("version", _version, False),

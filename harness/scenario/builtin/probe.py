@@ -1,11 +1,11 @@
-"""Defines the *probe*, a scenario that measures which copies of a write an acknowledgment waits for.
+"""Defines the *probe*, a scenario that measures which nodes must have a write before it is acknowledged.
 
-The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. No node crashes. The
-sets are each single replica, followed by sets of growing size. This distinguishes a system that waits for any k
-replicas from one that waits for specific replicas, without testing every subset.
+The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. It tests each replica
+alone, and then two replicas, three replicas and so on. This distinguishes a system that waits for any k replicas
+from one that waits for specific replicas, without testing every subset. The `waits` checker analyzes the run.
 
-Each stall is too short for a timeout to expire. It begins while the disks are idle, because a replica that is
-stuck in an earlier flush may not confirm any later write. The `waits` checker analyzes the run.
+Each stall ends before any server timeout expires. It begins while the disks are idle. Otherwise a replica could be
+stuck flushing an earlier write, and would appear to wait for a flush before it confirms the next one.
 """
 
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ TIMEOUT_S = 10.0
 """The client timeout. It is long so that a stalled write does not time out, even if ending the stall is slow."""
 
 LEAST_TIMEOUT_S = 2.0
-"""If all server timeouts are below this, they are lengthened, because TCP can need 0.6 s to resume sending."""
+"""If all server timeouts are below this, they are lengthened. TCP can take 0.6 s to resume after a partition."""
 
 _RATE = 60.0
 _ROUNDS = 3
@@ -33,7 +33,7 @@ _RESEND_S = 0.2
 
 
 def prepare(cluster: Scenario) -> Scenario:
-    """Return the cluster with the `waits` checker, a light load, and timeouts that are longer than a stall."""
+    """Return the scenario with the `waits` checker, a light load, and timeouts that are longer than a stall."""
     cluster = timeouts.change(cluster, timeouts.to_lengthen(cluster, LEAST_TIMEOUT_S))
     settings = {**assembly.system(cluster).probe_settings, **cluster.settings}
     return replace(
@@ -66,7 +66,7 @@ def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:
     )
     cut = replace(stall, fault="partition", options={"shape": "isolated", "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
-    # Build the sets from the last replicas, because a system that prefers some replicas usually picks the first.
+    # Start from the last replicas, because a system that waits for specific replicas usually picks the first ones.
     sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
     own = ["primary"]
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary

@@ -18,10 +18,10 @@ STEP_GAP_S = 0.05
 """The time between steps that only need to happen in order."""
 
 BRIEF_S = 0.3
-"""How long a node is down if it restarts immediately. This is shorter than any lease."""
+"""The downtime of a node that restarts immediately. It is shorter than any leader lease."""
 
 LAG_S = 0.5
-"""How long a replica misses writes, or the primary keeps running after a disk error."""
+"""The duration of a short fault, such as one that makes a replica lag."""
 
 SOME_WRITES = 5
 """The number of writes that is enough to show that a server keeps working during a fault."""
@@ -84,11 +84,10 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     nodes: int = 1
     """The minimum number of nodes that store data."""
     failover: bool = False
-    """Whether another node must become primary."""
+    """Whether the scenario requires a failover."""
     may_wait: bool = False
     """Whether the system may wait for its old primary instead of failing over."""
     switchover: bool = False
-    """Whether the system must support a switchover."""
     operation_timeout_s: float = 0.0
     """The minimum time for which clients wait for a reply."""
     most_clients: int | None = None
@@ -99,7 +98,7 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
 
 
 def without_successor(contract: Contract) -> str:
-    """Return why no other node can acknowledge writes while the primary is away, or "" if one can."""
+    """Return why the other nodes cannot accept writes while the primary is down, or "" if they can."""
     others = contract.nodes[1:]
     if (
         contract.copies.required_nodes or contract.copies.count > len(others)
@@ -111,7 +110,7 @@ def without_successor(contract: Contract) -> str:
 
 
 def writes_attempted(since: str | None, seconds: float, of: str | None = None) -> Precondition:
-    """Return the precondition that clients made several writes after step `since`, or blocked for `seconds`."""
+    """Return a precondition: after step `since`, clients attempted several writes or blocked for `seconds`."""
     return Precondition(
         PreconditionKind.TRIED, of=of, since=since, count=SOME_WRITES, seconds=round(seconds, 3)
     )
@@ -132,9 +131,10 @@ def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
 def destroy_primary(
     timing: ScenarioTiming, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
 ) -> Iterator[FaultStep]:
-    """Yield the steps that destroy the primary. It returns with an empty disk once a new primary accepts writes.
+    """Yield steps that cut the primary's power and erase its disk. It restarts once a new primary accepts writes.
 
-    The caller should heal its other faults at `destroyed_at_s(at_s)`. Any manual promotion comes after that time.
+    The caller should heal its other faults at `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted
+    shortly after that time.
     """
     yield FaultStep(
         fault="power-cut",

@@ -15,10 +15,7 @@ NEVER_S = 86_400.0
 """A timeout that is longer than this is treated as infinite."""
 
 SHORT_S = 20.0
-"""The minimum value of a shortened timeout. Some servers silently lengthen a lease that is shorter than this.
-
-A shortened timeout is also at least three times any unchanged one, because servers may require such a ratio.
-"""
+"""The minimum value of a shortened timeout. Some servers silently lengthen a lease that is shorter than this."""
 
 
 def shorten(cluster: Scenario) -> Scenario:
@@ -27,7 +24,7 @@ def shorten(cluster: Scenario) -> Scenario:
 
 
 def to_lengthen(cluster: Scenario, least_s: float) -> Sequence[tuple[Timeout, float]]:
-    """Return scaled-up timeouts if all are below `least_s`. Return none if the user has set any of them."""
+    """Return new, longer values for the timeouts if all are below `least_s` and the user has not set any."""
     timeouts = [each for each in _timeouts(cluster) if each.unit_s and each.seconds <= NEVER_S]
     chosen = cluster.config or any(each.name.partition(".")[0] in cluster.settings for each in timeouts)
     if chosen or not 0 < (now_s := longest_s(cluster)) < least_s:
@@ -72,7 +69,11 @@ def _timeouts(cluster: Scenario) -> Sequence[Timeout]:
 
 
 def _to_shorten(timeouts: Sequence[Timeout]) -> list[tuple[Timeout, float]]:
-    """Return the long timeouts with their new values. Their order is preserved, because it may affect behavior."""
+    """Return the long timeouts with their new values.
+
+    Servers may depend on how their timeouts compare. The longer of two timeouts therefore remains the longer, and
+    each new value is at least three times as long as any timeout that was short to begin with.
+    """
     staying_s = max((each.seconds for each in timeouts if each.seconds <= LONGEST_S), default=0.0)
     long = [each for each in timeouts if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]
     ranks = sorted({each.seconds for each in long})

@@ -1,17 +1,14 @@
 """Generates the fault plan of one scenario for fuzzing: the faults, with their times, durations and targets.
 
 Each plan uses only a few kinds of fault, because one kind can hide the bugs that another kind exposes (swarm
-testing: Groce and others, 2012). Plans are biased toward faults that coincide with each other and with timeouts:
+testing: Groce and others, 2012). A plan is a list of *steps*, each of which injects one fault. Plans favor faults
+that coincide with each other or with the expiry of a timeout. There are also three special patterns:
 
-- Half of the crashes happen at a specific step in the processing of a write.
-- A fault may begin or end within tens of milliseconds of the expiry of one of the system's timeouts.
-- A fault may closely follow another fault, overlap it, end with it, or target the same nodes.
-- If the workload has pauses, the plan may begin with a *lease race*. During a pause, one replica is partitioned
-  from the primary but not from the other nodes. It misses no writes, so it is eligible in elections. If a restart
-  makes a voter forget the primary's lease, the replica is elected while that lease is still valid.
-- For a real database, the plan may begin with the likeliest cause of a loss: an isolated primary and a failover.
-- A plan may instead consist of *chains*, whose steps wait for events such as an election.
-- One extra fault may overlap a fault of another kind. Pairs that the fuzzer has not yet covered are preferred.
+- A *lease race* tries to elect a second primary while the first still holds its lease. One replica is partitioned
+  from the primary only. The clients are pausing, so the replica misses no writes and can still win an election.
+  A third node then restarts. If it forgets that it granted the lease, it votes for the replica.
+- For a real database, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
+- A *chain* is a sequence of steps that wait for events, such as an election.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -30,7 +27,7 @@ LEASE_RACE = 0.5
 """The fraction of plans that begin with a lease race, if the clients pause for long enough."""
 
 TOGETHER = 0.3
-"""The fraction of overlapping faults that end together with the earlier fault."""
+"""The probability that a fault that begins during another fault also ends together with it."""
 
 OVERLAPPED = 0.7
 """The fraction of plans that get an extra overlapping fault, if they may use several kinds of fault."""
@@ -42,11 +39,11 @@ ISOLATION = 0.4
 """The fraction of plans for a real database that begin with an isolated primary, if a fault can isolate it."""
 
 CHAINED = 0.4
-"""The fraction of the remaining plans that consist of chains, if a fault can make a node unavailable."""
+"""The fraction of plans that consist of chains, among those with no lease race or initial isolation."""
 
 
 def overlap(kind: str, other: str, same_node: bool) -> str:
-    """Return the coverage feature for two kinds of fault that were active at the same time."""
+    """Return the name under which the fuzzer's coverage records that two kinds of fault overlapped."""
     return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
 
 
@@ -59,7 +56,10 @@ class Planner:
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
     def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
-        """Generate a plan. A `long` plan fills the whole run. `seen` tests whether a feature is covered."""
+        """Generate a plan. A `long` plan fills the whole run.
+
+        `seen` takes a name from `overlap`, and returns whether an earlier run has covered that pair of faults.
+        """
         draws, end_s = self._draws, self._steps.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
@@ -115,7 +115,7 @@ class Planner:
         return self._timed(at_s, earlier)
 
     def _timed(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
-        """Add up to six random steps from `at_s` on, plus the operator's promotions if failover is manual."""
+        """Add up to six random steps that begin at `at_s` or later. If failover is manual, add promotions too."""
         draws, steps = self._draws, list(earlier)
         for _ in range(1 + draws.below(6)):
             if at_s >= self._steps.end_s:
@@ -133,7 +133,7 @@ class Planner:
         return steps
 
     def _isolation(self, at_s: float) -> Iterator[FaultStep]:
-        """Yield a fault that isolates the primary for longer than a timeout, followed by any manual failover."""
+        """Yield a fault that isolates the primary for longer than a timeout, and a failover if it is manual."""
         fault, options = next(iter(self._steps.isolating.items()))
         for_s = self._draws.choice(self._steps.timeouts_s) * (1.5 + self._draws.unit())
         yield (cut := FaultStep(fault=fault, target="primary", at_s=at_s, for_s=for_s, options=options))
@@ -169,7 +169,7 @@ class Planner:
         return long and self._steps.nodes > 2 and bool(self._between)
 
     def _lease_race(self) -> Iterator[FaultStep]:
-        """Yield the partition for a lease race, and then a brief crash of the voter that reaches both sides."""
+        """Yield the partition for a lease race, and then a brief crash of a node that can reach both sides."""
         draws, quiet_s = self._draws, self._steps.quiet_s
         fault, options = next(iter(self._between.items()))
         yield FaultStep(
@@ -201,7 +201,7 @@ class Planner:
                 return 0.2 + draws.unit() * GAP_S
 
     def _ended_with(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
-        """Sometimes end a step together with an overlapping one, so that all nodes return at once."""
+        """Sometimes make a step end together with an overlapping step, so that their nodes recover at once."""
         ends_s = [one.at_s + one.for_s for one in steps if one.for_s]
         ends_s = [end_s for end_s in ends_s if end_s > step.at_s + 2 * NEAR_S]
         if not ends_s or not self._draws.chance(TOGETHER):
@@ -210,7 +210,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _maybe_reuse_targets(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
-        """Sometimes give a step the targets of an earlier step. Otherwise name it for later steps to refer to."""
+        """Sometimes give a step the targets of an earlier step. Otherwise name it for use by later steps."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
@@ -221,7 +221,7 @@ class Planner:
 
 
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
-    """Sort steps by time, and drop unused step names. A reference to a missing step is replaced by `primary`."""
+    """Sort steps by time and drop unused step names. A target that names no earlier step becomes `primary`."""
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):

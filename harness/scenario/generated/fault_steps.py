@@ -1,8 +1,8 @@
 """Generates individual fault steps for fuzzing, and chains of steps that wait for events.
 
-The steps suit the system's timeouts and the backend's capabilities. A *chain* reaches states that randomly timed
-faults seldom reach: the primary changes several times, a node fails while it catches up, or the only nodes that
-have a write fail one after another.
+A *step* injects one fault. A *chain* is a sequence of steps that reaches a state that random timing seldom
+reaches: the primary changes several times, a node fails while it catches up, or all nodes that have a write fail
+one after another. A *capability* is a feature of the backend or the system that a fault needs.
 """
 
 import functools
@@ -25,10 +25,10 @@ from harness.scenario.assembly import in_fuzzing, is_built_in
 from harness.scenario.scenario import Condition, FaultStep, Scenario
 
 NEAR_S = 0.06
-"""The maximum jitter around the time at which a fault should begin or end."""
+"""The maximum jitter that is added when a fault is timed to coincide with another event."""
 
 FAILOVER_S = 1.0
-"""How long the old primary stays down during a careful manual failover (see `Timing.careful`)."""
+"""How long the old primary stays down if it is crashed for a manual failover."""
 
 
 def usual(lacking: Collection[str] = ()) -> Sequence[str]:
@@ -68,7 +68,7 @@ class Timing(Struct, frozen=True, kw_only=True):
     careful: bool = False
     """Whether a manual failover first crashes the primary and always promotes the most advanced replica."""
     final_cut: bool = False
-    """Whether the system and the backend support a final power cut."""
+    """Whether the run can end with a power cut on all nodes."""
     lacking: tuple[str, ...] = ()
     """The capabilities that some fault needs, but that the system or the backend lacks."""
 
@@ -76,7 +76,8 @@ class Timing(Struct, frozen=True, kw_only=True):
 class StepGenerator:
     """Generates fault steps of the given `kinds`. No step begins in the final `last_s` seconds of the run.
 
-    The caller multiplies all times by `scale` afterward. `removing` lists the faults that make a node unavailable.
+    Times are generated for a system with short timeouts, and the caller multiplies them by `scale`.
+    The attribute `removing` lists the kinds of fault that make a node unavailable.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class StepGenerator:
         self.quiet_s = scenario.quiet_s / self.scale
 
     def step_of(self, kind: str, at_s: float, for_s: float) -> FaultStep:
-        """Return a step whose target and options are chosen by the fault. The fault may also override `for_s`."""
+        """Return a step of this kind. The fault's plugin picks the target and options, and may change `for_s`."""
         with plugins.translate_errors(f"the fault {kind} cannot be generated"):
             injection = in_fuzzing()[kind].injection(self.draws, self.nodes)
             step = FaultStep(
@@ -110,7 +111,7 @@ class StepGenerator:
         return step
 
     def failover(self, during: FaultStep) -> Iterator[FaultStep]:
-        """Yield a crash of the primary late in another fault, and the promotion of the most advanced replica."""
+        """Yield steps that crash the primary near the end of `during` and promote the most advanced replica."""
         at_s = min(self.end_s, during.at_s + 0.8 * (during.for_s or 0.5))
         for crash in [kind for kind in usual(self.lacking) if in_fuzzing()[kind].crash][:1]:
             yield FaultStep(fault=crash, target="primary", at_s=at_s, for_s=FAILOVER_S)
@@ -139,7 +140,7 @@ def ends_at_s(step: FaultStep) -> float:
 
 
 BRIEF_S = (0.005, 0.1, 0.5)
-"""The possible durations and gaps within a chain, excluding its waits."""
+"""The durations from which a chain chooses for its short faults and for the gaps between its steps."""
 
 
 class Chains:
@@ -160,7 +161,7 @@ class Chains:
     def _successions(self, at_s: float, name: str) -> Iterator[FaultStep]:
         """Yield two or three faults on the primary, each of which lasts until there is a new primary.
 
-        Each former primary returns and may become primary again, either before or after it has caught up.
+        Each former primary rejoins. The next fault may wait until that node has caught up.
         """
         draws = self._steps.draws
         for number in range(2 + draws.below(2)):
@@ -176,7 +177,7 @@ class Chains:
             at_s = max(map(ends_at_s, links)) + draws.choice(BRIEF_S)
 
     def _handover(self, removal: FaultStep, successor: str | None) -> list[FaultStep]:
-        """Return a fault on the primary, followed by a promotion. A careful failover ignores `successor`."""
+        """Return `removal`, followed by a promotion. `successor` is ignored if `Timing.careful` is set."""
         if self._steps.careful and Effect.KILLED in effects(removal.fault):
             return [replace(removal, for_s=FAILOVER_S), careful_promotion(removal.at_s)]
         if self._steps.careful:
@@ -216,6 +217,6 @@ class Chains:
         )
 
     def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
-        """Return a step with changed fields. If it waits for a condition, the wait can outlast all timeouts."""
+        """Apply `changes` to a step. If it has a condition, let it wait for longer than any timeout."""
         step = replace(step, **changes)
         return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

@@ -1,4 +1,4 @@
-"""Generates a scenario from a seed: a mode, a few kinds of fault, settings that suit them, and a fault plan."""
+"""Generates a scenario from a seed: a replication mode, a few kinds of fault, settings, and a fault plan."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -30,7 +30,7 @@ from harness.scenario.generated.fault_steps import (
 from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
 
 SPAN_S = 10.0
-"""How long the clients of one seed work, in simulated seconds."""
+"""How long the clients work in one run, in simulated seconds."""
 
 LAST_S = 2.0
 """The number of seconds at the end of a run in which no fault begins, so that clients see each fault's effect."""
@@ -39,24 +39,25 @@ RATE = 40.0
 NODES = 3
 
 KEEP_CLIENTS = 0.4
-"""The fraction of scenarios that keep using a client after an unknown outcome, if the client allows that."""
+"""The fraction of scenarios that reuse a client, if possible, after one of its operations ends as `info`."""
 
 LONG = 0.05
+"""The fraction of simulated runs that last longer than usual, so that epochs and snapshots accumulate."""
 LONG_FACTOR = 4
-"""The fraction `LONG` of simulated runs is `LONG_FACTOR` times longer, to accumulate epochs and snapshots."""
 
 REMOVAL = 0.6
-"""The probability of including a partition, and separately of including a crash. These faults cause failovers."""
+"""The probability that a plan may use a partition, and likewise a crash. Both can cause a failover."""
 
 REAL_FINAL_CUT = 0.3
-"""The fraction of real runs that end with a power cut, if power cuts are allowed. All simulated runs do."""
+"""The fraction of runs on real servers that end with a power cut. In the simulator, every run does."""
 
 TIMEOUTS_S: tuple[float, ...] = (1.0, 2.0)
 """The timeouts that the fuzzer assumes if a system declares none."""
 
 PLANNED_S = 1.4
+"""The longest timeout that plans are designed for. For a system with longer timeouts, plans are stretched."""
 LONGEST_S = 60.0
-"""A plan's times are stretched if a timeout exceeds `PLANNED_S`. Timeouts above `LONGEST_S` are ignored."""
+"""Plans ignore any timeout that is longer than this."""
 
 
 class FuzzTarget(Struct, frozen=True, kw_only=True):
@@ -82,7 +83,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     """The scenario fields that the user set. They override the generated values."""
 
     def applied_to(self, scenario: Scenario) -> Scenario:
-        """Return the scenario with the user's fields applied. The user's settings are merged into its own."""
+        """Return the scenario with the fields in `kept` applied. `settings` are merged instead of replaced."""
         if not self.kept:
             return scenario
         settings = {**scenario.settings, **self.kept.get("settings", {})}
@@ -92,7 +93,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
 def scenario(
     seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
 ) -> Scenario:
-    """Return the scenario of a seed. `seen` tests whether the fuzzer has already covered a combination."""
+    """Generate the scenario for a seed. `seen` tests whether an earlier run overlapped a given pair of faults."""
     draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
@@ -142,7 +143,10 @@ def mutate(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
-    """Choose the kinds of fault for one plan. For a mode with copies in memory, the crash must erase memory."""
+    """Choose the kinds of fault for one plan.
+
+    If replicas confirm writes from memory, prefer crashes that erase memory, because only those lose such writes.
+    """
     ending = Effect.MEMORY_LOST if mode is Mode.SEMI_SYNC_MEMORY else Effect.KILLED
     groups = (
         [each for each in kinds if in_fuzzing()[each].isolating],
@@ -174,7 +178,6 @@ def _setup(draws: Draws, seed: int, mode: Mode, kinds: Sequence[str], fuzz_targe
 
 
 def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
-    """Return the system's timeouts and type of failover."""
     try:
         system = assembly.system(scenario)
         manual = assembly.contract(system).failover.kind is Failover.MANUAL and plugins.implements(
@@ -186,8 +189,8 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
     methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
     lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
-    # If the plan promotes a stale replica, losing writes is permitted. Acked can distinguish such a loss from a
-    # bug only if the nodes report what they stored, so plans for other systems promote the most advanced replica.
+    # Promoting a stale replica loses writes even in a correct system. Acked can tell such a loss from a bug only
+    # if the nodes report what they stored. Otherwise the plan always promotes the most advanced replica.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,
@@ -202,7 +205,7 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
 def _planner(
     draws: Draws, scenario: Scenario, timing: Timing, fuzz_target: FuzzTarget, few: Sequence[str] = ()
 ) -> Planner:
-    """Return a planner for the supported faults among `few`, or else for all faults of the fuzz target."""
+    """Return a planner for the faults in `few`. If none is supported, use all faults of the fuzz target."""
     operates = timing.manual and (fuzz_target.faults or not timing.careful)
     kinds = [
         kind

@@ -44,8 +44,8 @@ def fuzz_target(
 ) -> FuzzTarget:
     """Return the fuzz target for the user's options; raises UsageError for an unknown name.
 
-    A planted `bug` has *hints*: the modes and faults that expose it. They are the defaults unless `no_hints` is
-    set. `changes` come from `--set`. Without any modes, all modes that the system supports are used.
+    `bug` names a bug that was planted in the system on purpose. Unless `no_hints` is set, `modes` and `faults`
+    default to those that expose the bug. Otherwise all supported modes are used. `changes` come from `--set`.
     """
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")
@@ -83,7 +83,7 @@ def _choose_backend(system: str, named: str | None) -> str:
 
 
 def _accepted(wanted: Sequence[Mode], changes: Sequence[Override]) -> list[Scenario]:
-    """Return a valid scenario for each `wanted` mode, or for every supported mode. Raises ScenarioError."""
+    """Return a valid scenario for each `wanted` mode. If `wanted` is empty, use every supported mode."""
     accepted, refusals = [], []
     for mode in wanted or Mode:
         try:
@@ -137,7 +137,7 @@ def bugs(system: str = scenario.DEFAULT_SYSTEM) -> Mapping[str, Bug]:
 
 
 def one_of(name: str, names: Iterable[str], option: str) -> str:
-    """Return the name if it is among `names`. Otherwise raise a UsageError that suggests the nearest."""
+    """Return `name` if it is among `names`. Otherwise raise a UsageError that suggests similar names."""
     if name in (names := tuple(names)):
         return name
     known = f"known: {', '.join(names)}"

@@ -1,4 +1,7 @@
-"""The workload `script`, which replays a list of operations at fixed times. Shrunk scenarios use it."""
+"""The workload `script`, which replays a list of operations at fixed times.
+
+Acked uses it to shrink a failing scenario, because operations can be removed from the list one by one.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Literal
@@ -33,7 +36,7 @@ _OPERATIONS: Mapping[str, tuple[str, ...]] = {
 
 
 class _Call(Struct, frozen=True, kw_only=True):
-    """Worker `by` performs `invocation` at `at_ns` after the clients start."""
+    """An operation that worker number `by` invokes, `at_ns` after the clients start."""
 
     at_ns: int
     by: int
@@ -59,8 +62,8 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Performs the listed operations.
 
     `calls` is a list of `{at: seconds, by: client, f: …, args: […], node: n1}`, where `node` is optional. The run
-    lasts at least `until` seconds. `of` names the base workload, and `with` gives its options. The base workload
-    defines what the operations mean, and supplies the writes with which Acked checks that the system is available.
+    lasts at least `until` seconds. `of` names a base workload such as `append`, and `with` gives its options. The
+    base workload defines what the operations mean. It also supplies the writes for Acked's availability checks.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -89,7 +92,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
         taken = {element for write in own for element in self._base.writes(write)}
         for place, call in enumerate(self._calls):
             for key, value in taken.intersection(self._base.writes(call.invocation)):
-                raise UsageError(f"calls.{place}: {key}={value} collides with a write of the harness")
+                raise UsageError(f"calls.{place}: {key}={value} collides with one of Acked's own writes")
         lines: dict[int, list[_Call]] = {}
         for call in sorted(self._calls, key=lambda call: call.at_ns):
             lines.setdefault(call.by, []).append(call)
@@ -120,7 +123,9 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
                 kind, before = kinds.setdefault(key, (_KINDS[f], place))
                 if kind != _KINDS[f] or (kind == "register" and before != place):
                     clash = f"calls.{place} writes {key}, as calls.{before} does"
-                    raise SettingError("calls", f"{clash}: a key is one list, one set, or written once")
+                    raise SettingError(
+                        "calls", f"{clash}: only appends to a list or adds to a set may share a key"
+                    )
 
 
 _KINDS = {"append": "list", "add": "set", "put": "register", "cas": "register", "increment": "counter"}

@@ -1,10 +1,8 @@
 """The standard workloads: `append`, `mixed`, `list_append` and `bank`.
 
-Every write stores a value that is unique within the run, so the final reads show directly whether the write
-survived. Increments are the only exception. They go to separate counters, for which a checker computes bounds.
-
-`append` is the simplest workload and the easiest to read in a report. `mixed` uses every kind of write.
-`list_append` and `bank` run transactions, in which each transaction that writes also appends a unique value.
+Every write stores a value that is unique within the run. The *final reads*, which Acked performs after healing all
+faults, therefore show whether each write survived. Increments are the only exception: a checker can only verify
+that each counter is within bounds. Every transaction that writes also appends a unique value to a list.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -43,7 +41,7 @@ class WriteState(Struct, frozen=True, kw_only=True):
     recent: tuple[str, ...] = ()
 
     def after(self, *keys: str) -> "WriteState":
-        """Return the state after a write to `keys`, one value each."""
+        """Return the state after one value has been written to each of `keys`."""
         fresh = dict.fromkeys((*keys, *self.recent))
         return WriteState(value=self.value + len(keys), recent=tuple(fresh)[:_REMEMBERED])
 
@@ -93,7 +91,7 @@ class StandardWorkload(Workload):
         return None
 
     def final_reads(self, keys: Iterable[str], node: str) -> Iterator[Invocation]:
-        """Yield reads of all `keys` on `node`, up to 200 keys each."""
+        """Yield reads of all `keys` on `node`, with up to `BATCH` keys per read."""
         ordered = tuple(dict.fromkeys(keys))
         for first in range(0, len(ordered), BATCH):
             yield Invocation(f="peek", args=(ordered[first : first + BATCH],), node=node)
@@ -134,7 +132,7 @@ class _AppendOptions(StandardOptions, frozen=True):
 class append(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Appends unique integers to lists, and reads the most recent lists.
 
-    The option `lists` is the number of lists in use at a time. A list is replaced after `length` appends.
+    The option `lists` is the number of lists in use at a time. After `length` appends, a new list takes over.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -163,10 +161,10 @@ class _MixedOptions(StandardOptions, frozen=True):
 
 
 class mixed(StandardWorkload):  # noqa: N801 - named as in scenarios
-    """Performs puts, compare-and-sets, adds, appends, transactions, increments and reads.
+    """Performs a mix of operations: put, compare-and-set, add to a set, append, transaction, increment and read.
 
-    Puts and compare-and-sets use new keys, so nothing is overwritten. Sets and lists are replaced after `length`
-    writes. A transaction writes two or three keys, and may read one. `counters: 0` disables increments.
+    Each put and compare-and-set uses a new key, so nothing is overwritten. New sets and lists are started every
+    `length` writes. A transaction writes two or three keys, and may read one. `counters: 0` disables increments.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -262,7 +260,8 @@ class _ListAppendOptions(StandardOptions, frozen=True):
 class list_append(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Performs transactions that append to lists and read them, as Jepsen's workload of this name does.
 
-    A transaction has up to `steps` steps on `lists` lists. A list is replaced after about `length` appends.
+    A transaction has up to `steps` reads and appends. `lists` lists are in use at a time, and each is retired
+    after about `length` appends.
     """
 
     needed_checker = "transactions"
@@ -340,7 +339,7 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
             yield Invocation(f="peek", args=((*accounts, *ids),), node=node)
 
     def knows(self, steps: Sequence[Sequence[Any]]) -> bool:
-        """Return whether a transaction is an audit or a transfer. The checker cannot handle any other."""
+        """Return whether a transaction is an audit or a transfer, the only kinds that the checker supports."""
         accounts, ids = self._keys(steps[0][1].removeprefix(COUNTER).partition("-")[0] if steps else 0)
         match steps:
             case [["increment", one, paid], ["increment", other, received], ["append", key, _]]:

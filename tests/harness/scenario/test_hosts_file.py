@@ -42,7 +42,7 @@ hosts:
 @pytest.mark.parametrize(
     "text,lines",
     [
-        ("", ["nodes.yaml: a file of nodes is a mapping of fields, this is nothing"]),
+        ("", ["nodes.yaml: a file of nodes must be a mapping of fields, but this is nothing"]),
         ("hosts: []", ["nodes.yaml:1:8: hosts: a list is not a list of hosts"]),
         ("user: x", ["nodes.yaml:1:1: hosts: missing; list the hosts, one for each node"]),
         (
@@ -50,7 +50,8 @@ hosts:
             [
                 "nodes.yaml:2:15: hosts.0.hosst: unknown field; did you mean 'host'? allowed: host, user, port, "
                 "identity, address, directory, python, sudo",
-                "nodes.yaml:2:5: hosts.0.host: missing; a name, an alias of ssh_config or an address",
+                "nodes.yaml:2:5: hosts.0.host: missing; give a host name, "
+                "an alias from ssh_config or an IP address",
             ],
         ),
         (
@@ -63,8 +64,8 @@ hosts:
         (
             "hosts:\n  - a b\n  - {host: c, port: 0, address: here}\n",
             [
-                "nodes.yaml:2:5: hosts.0: expected user@host:port, where user and port may be left out; before "
-                "a port, an IPv6 address is in []",
+                "nodes.yaml:2:5: hosts.0: expected user@host:port, where user and port may be left out; "
+                "put an IPv6 address in [] if a port follows it",
                 "nodes.yaml:3:21: hosts.1.port: 0 is not allowed; allowed: a whole number from 1 to 65535",
                 "nodes.yaml:3:33: hosts.1.address: 'here' is not an IP address",
             ],

@@ -151,9 +151,9 @@ def test_a_file_is_read_into_a_scenario() -> None:
 
 
 WRONG: dict[str, tuple[str, list[str]]] = {
-    "nothing": ("", ["s.yaml: a scenario is a mapping of fields, this is nothing"]),
-    "a list": ("- a\n", ["s.yaml:1:1: a scenario is a mapping of fields, this is a list"]),
-    "a word": ("hello", ["s.yaml:1:1: a scenario is a mapping of fields, this is 'hello'"]),
+    "nothing": ("", ["s.yaml: a scenario must be a mapping of fields, but this is nothing"]),
+    "a list": ("- a\n", ["s.yaml:1:1: a scenario must be a mapping of fields, but this is a list"]),
+    "a word": ("hello", ["s.yaml:1:1: a scenario must be a mapping of fields, but this is 'hello'"]),
     "no YAML": (
         "name: [a\nmode: async\n",
         [
@@ -361,7 +361,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "a heal that waits but has no time": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, until: new-primary}\n",
-        ["s.yaml:4:32: faults.0.until: needs for_s, the least time for which the fault lasts"],
+        ["s.yaml:4:32: faults.0.until: needs for_s, the minimum duration of the fault"],
     ),
     "a wait for nothing": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, wait_s: 2}\n",
@@ -409,7 +409,10 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     "a name that comes too late": (
         "name: x\nmode: async\nfaults:\n  - {pause: {}, target: $cut, at_s: 1}\n"
         "  - {kill: {}, at_s: 2, as: cut}\n",
-        ["s.yaml:4:25: faults.0.target: '$cut' is bound at 2 s, not before 1 s"],
+        [
+            "s.yaml:4:25: faults.0.target: '$cut' must be an earlier step, but it begins at 2 s "
+            "and this step begins at 1 s"
+        ],
     ),
     "a name given twice": (
         "name: x\nmode: async\nfaults:\n  - {pause: {}, at_s: 1, as: a}\n  - {kill: {}, at_s: 2, as: a}\n",
@@ -556,7 +559,9 @@ SET_WRONG = {
     "=3": ["--set =3: expected key=value, as in --set workload.rate=500"],
     "a..b=3": ["--set a..b=3: expected key=value, as in --set workload.rate=500"],
     "mode=asinc": [f"--set mode=asinc: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}"],
-    "faults=[]": ["--set faults=[]: faults: faults are changed one by one, as in --set faults.0.at_s=1.5"],
+    "faults=[]": [
+        "--set faults=[]: faults: change one field of one fault at a time, as in --set faults.0.at_s=1.5"
+    ],
     "faults.3.at_s=1": [
         "--set faults.3.at_s=1: faults.3.at_s: '3' is not an index of this list; allowed: 0 to 2"
     ],

@@ -14,7 +14,7 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
     ("adapter", "step", "words"),
     [
         ("ShortTimeout", "timeouts", "but the longest of the `timeouts` is 0.5 s"),
-        ("NoTimeout", "timeouts", "but `timeouts` has none"),
+        ("NoTimeout", "timeouts", "but `timeouts` is empty"),
         ("Slow", None, ""),
         ("RoutedByStatus", None, ""),
         ("EagerPeek", "waiting", "set `peek_shows_pending_writes`"),

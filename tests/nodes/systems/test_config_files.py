@@ -191,7 +191,7 @@ def test_a_saved_scenario_needs_the_file_no_more():
 
 
 def test_a_file_does_not_weaken_the_mode_that_a_scenario_states():
-    with pytest.raises(UsageError, match="means async, not semi_sync"):
+    with pytest.raises(UsageError, match="implies async, not semi_sync"):
         scenario("postgresql", "", "mode: semi_sync")
 
 

@@ -150,7 +150,7 @@ def write(f, key, value):
         ),
         (
             {"of": "mixed", "calls": [write("append", "k", 7), write("put", "k", 8)]},
-            "calls.1 writes k, as calls.0 does: a key is one list, one set, or written once",
+            "calls.1 writes k, as calls.0 does: only appends to a list or adds to a set may share a key",
         ),
         (
             {"of": "mixed", "calls": [write("put", "k", 7), write("put", "k", 8)]},
@@ -184,7 +184,7 @@ def test_a_script_needs_a_client_for_every_call():
 
 
 def test_a_call_that_collides_with_a_reserved_write_is_refused():
-    with pytest.raises(UsageError, match=r"calls\.1: list-0=0 collides with a write of the harness"):
+    with pytest.raises(UsageError, match=r"calls\.1: list-0=0 collides with one of Acked's own writes"):
         client_generator({"calls": [write("append", "list-0", 5000), write("append", "list-0", 0)]})
 
 

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Any
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from harness import host
 from harness.api import System, sharing
@@ -57,7 +57,8 @@ class Release(Struct, frozen=True, kw_only=True):
 
     package: str
     sha256: str
-    directory: str
+    directory: str = field(name="folder")
+    """The key in the file is `folder`, because installed servers stay in the cache when Acked is upgraded."""
 
 
 class ReleaseOptions(ServerOptions, frozen=True):

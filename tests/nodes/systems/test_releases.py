@@ -93,7 +93,7 @@ def put_release(root, name="nats-1.2.3", program="nats-server"):
     (directory / "bin" / program).touch(0o755)
     (directory / releases.RECORD).touch(0o644)
     (directory / releases.RECORD).write_text(
-        json.dumps({"package": "p", "sha256": "0", "directory": str(directory)})
+        json.dumps({"package": "p", "sha256": "0", "folder": str(directory)})
     )
     return directory
 

@@ -95,9 +95,9 @@ def test_the_wheel_contains_all_data_files(python: Path, tmp_path: Path) -> None
 
 
 def test_the_installed_wheel_renders_a_report(python: Path, tmp_path: Path) -> None:
-    (tmp_path / "scenario.json").write_text('{"name":"x","mode":"sync"}')
-    run([str(python.with_name("acked")), "check", "."], cwd=tmp_path, code=2)
-    assert "INCONCLUSIVE" in (tmp_path / "report.html").read_text()
+    (tmp_path / "x.yaml").write_text("{name: x, mode: sync, backend: sim, time_limit_s: 1}")
+    run([str(python.with_name("acked")), "run", "x.yaml", "--directory", "run"], cwd=tmp_path)
+    assert "PASSED" in (tmp_path / "run" / "report.html").read_text()
 
 
 def test_every_plugin_can_be_loaded(python: Path, tmp_path: Path) -> None:

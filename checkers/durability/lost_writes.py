@@ -145,7 +145,7 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
         return "no write was acknowledged"
     summary = f"{plural(acknowledged, 'write')} acknowledged"
     if not looked_for:
-        return f"{summary}, not looked for" + ("; no recovery is expected" if run.left_down else "")
+        return f"{summary}, not checked for loss" + ("; no recovery is expected" if run.left_down else "")
     if looked_for < acknowledged:
         summary += f", {looked_for} of them looked for"
     summary += f", {statistics['lost']} lost"

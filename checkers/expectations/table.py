@@ -67,7 +67,7 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
     statistics = ("acknowledged", "looked_for", "lost", "permitted")
     acknowledged, looked_for, lost, permitted = map(_statistics(results, "durability").get, statistics)
     if lost is None:
-        return not_shown("no acknowledged write was looked for in the end")
+        return not_shown("no acknowledged write was checked in the final state")
     seen = f"{plural(lost, 'acknowledged write')} lost, {permitted} of them permitted"
     if choice == "shown" and not permitted:
         return not_shown("the loss that this scenario provokes was not seen")

@@ -11,7 +11,7 @@ from harness.report import confidence
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
-NOT_LOOKED_FOR = "not looked for"
+NOT_CHECKED = "not checked"
 """Shown instead of the number of lost writes if the final reads covered none of the acknowledged writes."""
 
 MOST_OUTAGES = 10
@@ -115,10 +115,10 @@ def saturation(run: RunResult | RunSummary) -> str:
 def losses(result: RunResult | RunSummary) -> str:
     """Describe how many acknowledged writes were lost, and how many of those losses the guarantee permits."""
     if result.lost is None:
-        return f"losses {NOT_LOOKED_FOR}"
+        return f"losses {NOT_CHECKED}"
     text = f"{result.lost} lost"
     if result.looked_for < result.acknowledged:
-        text += f" of {result.looked_for} that were looked for"
+        text += f" of {result.looked_for} that were checked"
     if not result.lost:
         return text
     permitted, forbidden = result.permitted or 0, result.forbidden or 0
@@ -130,7 +130,7 @@ def losses(result: RunResult | RunSummary) -> str:
 def loss(run: RunSummary) -> str:
     """Summarize a run's losses, for example as "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
     if not run.lost:
-        return "nothing lost" if run.lost == 0 else f"losses {NOT_LOOKED_FOR}"
+        return "nothing lost" if run.lost == 0 else f"losses {NOT_CHECKED}"
     if run.permitted == run.lost:
         return f"{run.lost:,} lost, permitted"
     if run.forbidden == run.lost:
@@ -161,7 +161,7 @@ def left_out(run: RunSummary) -> str:
 def lost(result: RunResult | RunSummary) -> str:
     """Return the number of lost writes in a short form, for a table cell."""
     if result.lost is None:
-        return NOT_LOOKED_FOR
+        return NOT_CHECKED
     part = result.looked_for < result.acknowledged
     return f"{result.lost} of {result.looked_for}" if part else str(result.lost)
 

@@ -80,7 +80,7 @@ def test_no_final_primary_is_inconclusive():
     script.final("n1", {"list-0": [1]})
     result = check(script, None)
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.summary == "1 write acknowledged, not looked for"
+    assert result.summary == "1 write acknowledged, not checked for loss"
     assert result.statistics["looked_for"] == 0 and "lost" not in result.statistics
 
 

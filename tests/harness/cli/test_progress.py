@@ -47,9 +47,9 @@ def test_each_finished_run_prints_one_line_with_its_statistics(capsys: pytest.Ca
     lost = line(Verdict.FAILED, lost=3, permitted=1, forbidden=2)
     assert "failed, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
     part = line(looked_for=500, lost=3, permitted=1, forbidden=0)
-    assert "3 lost of 500 that were looked for (1 permitted, 0 forbidden, 2 unproved)" in part
+    assert "3 lost of 500 that were checked (1 permitted, 0 forbidden, 2 unproved)" in part
     unread = line(Verdict.INCONCLUSIVE, looked_for=0, lost=None)
-    assert "812 acknowledged, losses not looked for, 0 failovers" in unread
+    assert "812 acknowledged, losses not checked, 0 failovers" in unread
     assert line(Verdict.INCONCLUSIVE, skipped="no root").endswith("(primary): skipped: no root\n")
     assert line(Verdict.ERROR, error="boom").endswith("(primary): error: boom\n")
 

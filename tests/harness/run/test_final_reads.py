@@ -124,6 +124,6 @@ def test_zero_lost_is_reported_only_for_writes_that_were_looked_for() -> None:
         result = RunResult(name="x", verdict=Verdict.PASSED, mode="sync", seed=1, acknowledged=9, **fields)
         return summary_text.losses(result), summary_text.lost(result)
 
-    assert loss_texts() == ("losses not looked for", "not looked for")
+    assert loss_texts() == ("losses not checked", "not checked")
     assert loss_texts(looked_for=9, lost=0) == ("0 lost", "0")
-    assert loss_texts(looked_for=4, lost=0) == ("0 lost of 4 that were looked for", "0 of 4")
+    assert loss_texts(looked_for=4, lost=0) == ("0 lost of 4 that were checked", "0 of 4")

@@ -77,7 +77,7 @@ def test_only_the_raw_record_keeps_the_secrets(tmp_path: Path) -> None:
     assert json.loads(result)["verdict"] == "failed"
     assert "requirepass=***" in mistake
     assert "refused *** and *** and innocent and ***" in checked
-    raw = re.compile(r"(runs|nightly_runs)/.*(\.yaml|/scenario\.json|/logs/.*)")
+    raw = re.compile(r"(runs|nightly)/.*(\.yaml|/scenario\.json|/logs/.*)")
     for path in tmp_path.glob("*/**/*"):
         if path.is_file() and not raw.fullmatch(name := str(path.relative_to(tmp_path))):
             shown[name] = path.read_text(errors="replace")

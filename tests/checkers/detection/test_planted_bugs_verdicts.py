@@ -26,7 +26,7 @@ from tests.support.campaigns.planted_bugs import (
     SelfTesting,
     SelfTestPlan,
 )
-from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE_RUN, LOST, RuledRuns, run_suite
+from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns, run_suite
 from tests.support.pages import planted_bugs
 from tests.support.pages.marked_parts import replace_part
 
@@ -91,7 +91,7 @@ def test_a_missed_bug_saves_no_failed_scenario(tmp_path: Path) -> None:
 def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp_path: Path) -> None:
     cut = stores(
         lambda bug, seed: (
-            {**INCONCLUSIVE_RUN, "interrupted": True} if not bug and seed == 9 else both_bugs_show(bug, seed)
+            {**INCONCLUSIVE, "interrupted": True} if not bug and seed == 9 else both_bugs_show(bug, seed)
         )
     )
     result = selftest(tmp_path, cut, silence=9)
@@ -116,7 +116,7 @@ def test_the_selftest_is_inconclusive_if_the_correct_store_ran_too_few_seeds(tmp
             id="an error with the correct store",
         ),
         pytest.param(
-            lambda bug, seed: both_bugs_show(bug, seed) if bug else INCONCLUSIVE_RUN,
+            lambda bug, seed: both_bugs_show(bug, seed) if bug else INCONCLUSIVE,
             2,
             Verdict.INCONCLUSIVE,
             id="nothing is shown of the correct store",

@@ -40,5 +40,5 @@ def test_replicas_that_get_rare_batches_are_awaited(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("mode", "nodes"), [(Mode.SEMI_SYNC, 3), (Mode.SYNC, 3), (Mode.HYBRID, 2)])
 def test_batches_need_a_replica_for_which_no_write_waits(mode: Mode, nodes: int) -> None:
     names = ("n1", "n2", "n3")[:nodes]
-    with pytest.raises(SettingError, match="batches"):
+    with pytest.raises(SettingError, match="batching"):
         ReferenceSystem(SystemConfig(mode=mode, nodes=names, settings={"ship_every_ms": 100}, seed=1))

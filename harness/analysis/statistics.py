@@ -23,11 +23,11 @@ OUTAGE_GAPS = 10
 """A gap must also be at least this many times as long as the median gap to count as an outage."""
 
 OUTAGE_WRITES = 3
-"""During a fault, `OUTAGE_GAPS` does not apply if at least this many writes in the gap went unacknowledged."""
+"""During a fault, a gap of `OUTAGE_NS` is also an outage if this many writes in it went unacknowledged."""
 
 
 class Statistics(Struct, frozen=True, kw_only=True):
-    """The statistics of a run's writes. `by_clients` and `latency` omit the harness's own test writes."""
+    """The statistics of a run's writes. `by_clients` and `latency` cover only the clients' writes."""
 
     acknowledged: int
     failed_operations: int
@@ -49,7 +49,7 @@ def measure(
     calls, returns = array("q"), array("q")
     own_returns, unanswered, degraded = array("q"), array("q"), array("b")
     busy_ns = 0
-    # Once the harness has forced a promotion, its test writes no longer show that the system recovered by itself.
+    # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion.
     helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
     for operation in history:
         is_client = operation.process >= 0
@@ -163,7 +163,7 @@ def _outages(
 
 
 def _rto(outages: Sequence[Outage], faults: Sequence[Injection]) -> float | None:
-    """Return the seconds of the longest outage since the first fault, or None if any such outage never ended.
+    """Return the length of the longest outage since the first fault, or None if any such outage never ended.
 
     Outages after healing count too, because a system may not replace its primary until the fault is healed.
     """

@@ -94,7 +94,7 @@ def evaluate(
 
 @dataclass(frozen=True)
 class _Window:
-    """The time interval and the nodes that a precondition is about. `when` describes the interval in messages."""
+    """The time window and the nodes that a precondition is about. `when` describes the window in messages."""
 
     precondition: Precondition
     injection: Injection
@@ -123,7 +123,7 @@ class _Window:
         return [each for each in self.samples if each.node in self.nodes and each.role is not None]
 
     def up_s(self) -> float:
-        """Return the seconds since the node first answered a status request, or 0 if it never did."""
+        """Return how long the node has been answering status requests, or 0 if it never answered."""
         return (self.until_ns - self.answers[0].at_ns) / 1e9 if self.answers else 0.0
 
     def last_offset(self) -> int | None:
@@ -228,7 +228,7 @@ def _usual_latency_s(window: _Window) -> float:
 
 
 def _stepped_down_s(window: _Window) -> float | None:
-    """Return the seconds until the primary reported another role, or None if it never did."""
+    """Return how many seconds into the window the primary stepped down, or None if it did not."""
     answers = window.answers
     led_ns = max((each.at_ns for each in answers if each.role is Role.PRIMARY), default=-1)
     denials = [each.at_ns for each in answers if each.at_ns > led_ns]
@@ -256,7 +256,7 @@ def _ran(window: _Window) -> PreconditionResult:
 
 
 def _caught_up(window: _Window) -> PreconditionResult:
-    """Check that a replica caught up, which means that it has everything the primary had at the window's start."""
+    """Check that a replica has everything that the primary had at the start of the time window."""
     met = any(
         each.role in (Role.PRIMARY, Role.REPLICA)
         and (each.offset is not None or window.last_offset() is None)
@@ -267,7 +267,7 @@ def _caught_up(window: _Window) -> PreconditionResult:
 
 
 def _rebuilding(window: _Window) -> PreconditionResult:
-    """Check that a node is still copying data. Many servers do not respond while copying, so silence counts."""
+    """Check that a node is still copying data. A node that does not respond is assumed to be copying."""
     had, took_s = window.last_offset(), window.seconds(window.until_ns)
     if had and any((each.offset or 0) >= had for each in window.answers):
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)

@@ -34,7 +34,7 @@ class Host(Struct, frozen=True, kw_only=True):
     sudo: bool = False
     """Whether the helper process that Acked starts on the host runs as root."""
     device: str = ""
-    """A block device that Acked may overwrite. For safety, only a backend that created the host can set this."""
+    """A block device that Acked may overwrite. Users cannot set this, but a backend that creates hosts can."""
 
     @property
     def destination(self) -> str:
@@ -74,10 +74,7 @@ class Backend(Plugin):
 
     @property
     def patience_s(self) -> float:
-        """The seconds added on slow machines to the timeouts for startup, injection, healing and recovery.
-
-        The scenario's clock is paused while a fault is injected or healed, so that a delay cannot reorder steps.
-        """
+        """How many seconds to add to the timeouts for startup, injection, healing and recovery."""
         return 0.0
 
     def enter(self) -> None:

@@ -191,8 +191,8 @@ class FaultyDisk(Protocol):
 class StallsFlushes(Protocol):
     """A machine that can stall flushes, which means that no flush finishes until the stall ends.
 
-    If `Cluster.missing` lists this capability, it is unavailable even though the methods exist. The machine may
-    end a stall early, for example to kill a process, which is impossible while the process waits for a flush.
+    If `Cluster.missing` lists this capability, it is unavailable even though the methods exist. A process cannot
+    be killed while it waits for a flush, so the machine may end a stall early.
     """
 
     async def stall_flushes(self, key: str) -> None:
@@ -202,7 +202,7 @@ class StallsFlushes(Protocol):
         """Return how long a stall has lasted. Raises NodeError if a test flush finishes despite the stall."""
 
     async def release_flushes(self, key: str) -> bool:
-        """End a stall. Return False if another stall is active, or True once flushes finish again. Idempotent."""
+        """End a stall. If no other stall remains, wait until flushes work and return True. Safe to call twice."""
 
 
 @runtime_checkable
@@ -224,7 +224,7 @@ class CountsDiskUse(Protocol):
     """A machine that counts the system's writes and flushes."""
 
     async def disk_use(self, fault: DiskFault) -> int:
-        """Return the system's flush count if `fault` affects flushes, or its write count if it affects writes."""
+        """Return the system's number of flushes or of writes, depending on which of the two `fault` affects."""
 
 
 @runtime_checkable

@@ -44,7 +44,7 @@ class ExplanationStep(Struct, frozen=True):
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """Which rule was violated, and why. Findings with the same rule and explanation shape may share one."""
+    """Says which rule was violated, and why. One diagnosis may cover several findings."""
 
     clause: str
     """The violated rule, in a few words joined by hyphens."""
@@ -61,11 +61,12 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     lost_ns: int | None = None
     """When the loss of the first write became certain. This may be long after the guarantee was violated."""
     follows: tuple[str, ...] = ()
-    """Other causes that could explain these findings: "checker", "checker/clause" or "checker/clause/shape"."""
+    """Other possible causes of these findings, in the form `checker[/clause[/shape]]`."""
     through: Sequence[Sequence[int]] = ()
-    """Sets of operation ids. A cause in `follows` is accepted only if it affected an operation in each set."""
+    """Sets of operation ids. A cause in `follows` explains these findings only if it affected some operation in
+    each set."""
     consequence: tuple[int, str, str] | None = None
-    """A count with its singular and plural noun. It replaces `title` if another cause explains these findings."""
+    """Replaces `title` if another cause explains these findings. Example: (3, "stale read", "stale reads")."""
 
 
 def decisive(at_ns: int | None, text: str, kind: str = "") -> ExplanationStep:
@@ -127,7 +128,7 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
     recovery_s: float = 20.0
     recovery_expected: bool = True
     counted: tuple[str, ...] = ()
-    """If recovery timed out, the nodes whose logs could count in an election (see `NodeStatus.counts`)."""
+    """The nodes whose logs could count in an election (`NodeStatus.counts`). Set only if recovery timed out."""
     stalled_primary: str | None = None
     """A primary that acknowledged no write during recovery, although it and enough replicas were reachable."""
     catching_up: Mapping[str, int | None] = {}

@@ -216,8 +216,8 @@ class _Running:
 class RoutedClient:
     """A client that forwards each operation to the node that `route` selects (see `System.route`).
 
-    `connect` creates the client for one node. `turn` is passed to `route`, and increases after each definite
-    failure. An operation is never retried on another node.
+    `connect` creates the client for one node. `turn` is a counter that lets `route` try another node after a
+    definite failure. The failed operation itself is never retried.
     """
 
     def __init__(

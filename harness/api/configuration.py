@@ -1,12 +1,12 @@
-"""Records for testing a user's own server configuration (`--config`) and for explaining its losses.
+"""Records for testing a user's own server configuration (`--config`) and for explaining lost writes.
 
-1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`, and omits harmful options.
+1. `ConfigurableSystem.read_config` converts the user's files to a `Configuration`.
 2. Acked starts one server with it, and stores the settings that the server reports in `Configuration.answers`.
 3. From those settings, the adapter derives the timeouts and the contract (the replication mode's guarantees).
 4. After the test runs, `ConfigurableSystem.risks` explains each lost write and proposes a fix, which Acked tests.
 
-The probe is a run that stalls disk flushes to find out which copies of a write the system waits for before it
-acknowledges the write. The probe's result is a `Measurement`.
+A `Measurement` is the result of a probe: a run that stalls disk flushes to find out which copies of a write the
+system waits for before it acknowledges the write.
 """
 
 import enum
@@ -110,17 +110,17 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     files: tuple[str, ...]
     taken: tuple[ConfigLine, ...] = ()
-    """The harmless options, in their original order."""
+    """The options that Acked passes to its test servers, in their original order."""
     left_out: Mapping[str, str] = {}
     """The origin of each omitted option, by name. The values of these options are not kept."""
     loose: tuple[str, ...] = ()
     """The options in `left_out` that a server may ignore."""
     from_host: tuple[str, ...] = ()
-    """The locations of include directives that read a file on this host instead of one that the user supplied."""
+    """The locations of include directives with an absolute path, which Acked resolved on this host."""
     beside: tuple[str, ...] = ()
     """Files that the server reads automatically after all others, although the user did not name them."""
     watched: tuple[ConfigLine, ...] = ()
-    """The options that match one of the adapter's rules. Each has the rule's name instead of its own value."""
+    """The options that the adapter checks for risks. Each value is replaced by the name of the matching check."""
     answers: tuple[ServerSetting, ...] = ()
     """The settings that a server reported when it ran with this configuration. Empty before it has run."""
 
@@ -144,7 +144,7 @@ class Risk(Struct, frozen=True, kw_only=True):
     fault_scenarios: tuple[str, ...] = ()
     """If one of these scenarios loses writes or has too few copies, Acked reports `setting` as the cause."""
     skips: tuple[Copy, ...] = ()
-    """If the probe finds one of these copies missing despite a guarantee, Acked reports `setting` as the cause."""
+    """If the probe finds that the guarantee for one of these copies is broken, `setting` is the cause."""
     log: str = ""
     """A regular expression for the servers' logs. If a line matches, Acked quotes it and reports `setting` as the
     cause of any violation in that run. A risk without `fault_scenarios` is shown only if a line matches."""

@@ -86,9 +86,9 @@ class Permit(enum.StrEnum):
 
 TEXTS: dict[Permit, str] = {
     Permit.FAILOVER_SUFFIX: (
-        "after a failover: a suffix of the old epoch's log that no member of the electing majority had"
+        "a failover dropped a suffix of the old epoch's log that no member of the electing majority had"
     ),
-    Permit.PRIMARY_DISK_LOST: "the primary's disk was destroyed: a suffix of its log that no other node had",
+    Permit.PRIMARY_DISK_LOST: "the primary's disk was destroyed before any other node had the write",
     Permit.HOLDERS_DISKS_LOST: "the disks of all nodes that had the write were destroyed",
     Permit.UNFLUSHED_COPIES_LOST: (
         "the primary's disk was destroyed, and every other node with the write lost its disk, or lost power "
@@ -99,7 +99,7 @@ TEXTS: dict[Permit, str] = {
         "election stopped waiting for the primary after the configured time"
     ),
     Permit.OPERATOR_PROMOTED_NON_HOLDER: "an operator promoted a node that did not have the write",
-    Permit.SWITCHOVER_SUFFIX: "at a switchover: the last writes of the old primary, which its successor lacked",
+    Permit.SWITCHOVER_SUFFIX: "a switchover dropped the old primary's last writes, which its successor lacked",
 }
 
 
@@ -120,7 +120,7 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     mark the write as degraded in its reply to the client."""
     degrades_silently: bool = False
     """After a fault, the system may acknowledge writes with fewer copies without telling the client. It must
-    first record the degraded state in a witness, as Patroni does in etcd."""
+    first record the degraded state externally, as Patroni does in etcd."""
     quorum_shrinks: bool = False
     """The quorum is a majority of the current members, as in Galera. A node that shuts down cleanly is no longer
     a member, so the last remaining member may acknowledge writes alone, provided that it reports itself as
@@ -138,8 +138,8 @@ class FailoverRules(Struct, frozen=True, kw_only=True):
     kind: Failover = Failover.AUTOMATIC
     """Who chooses the new primary: the nodes, an operator, or a pair of nodes together with a witness."""
     fenced_by_supervisor: bool = False
-    """A former primary does not stop by itself. A separate process, such as Patroni, stops it. If a fault kills,
-    pauses or slows down that process, the former primary may keep answering, so stale reads are permitted."""
+    """A former primary keeps answering until a separate process, such as Patroni, stops it. If a fault kills,
+    pauses or slows down that process, stale reads are permitted."""
     refuses_lagging_replicas: bool = False
     """The system does not promote a replica that is far behind the failed primary, and waits for an operator
     instead. An example is Patroni's `maximum_lag_on_failover`."""
@@ -282,7 +282,7 @@ class Contract(Struct, frozen=True, kw_only=True):
         return self.mode is not Mode.SEMI_SYNC or len(logs) >= self._logs
 
     def cover_all_writes(self, logs: Collection[str]) -> bool:
-        """Return whether the replicas named in `logs` together have every write that required a replica's copy."""
+        """Return whether the replicas in `logs` together have every write that had to be replicated."""
         if self.copies.required_nodes:
             return not set(logs).isdisjoint(self.copies.required_nodes)
         return len(logs) >= (self._logs if self.copies.count > 1 else 1)

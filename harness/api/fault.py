@@ -114,7 +114,7 @@ class Fault(Plugin):
         return "primary"
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the fault can affect node `name` now. The engine waits a few seconds for such a node.
+        """Return whether the fault can affect node `name` now. The engine waits briefly for a suitable node.
 
         If a fault does not implement this method, the engine prefers nodes on which a process is running.
         """

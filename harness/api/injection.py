@@ -73,7 +73,7 @@ class Stall(Struct, frozen=True, kw_only=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """One observation of whether a fault or its heal took effect, independent of the tool that injected it."""
+    """One observation of whether an injection or a heal took effect, independent of the injecting tool."""
 
     what: str
     """The observation in one line, such as "412 packets dropped n1 -> n2"."""
@@ -131,7 +131,7 @@ class Injection(Struct, frozen=True, kw_only=True):
     healed: tuple[Evidence, ...] = ()
     error: str | None = None
     compared: tuple[str, ...] = ()
-    """If Acked forced this promotion to end an outage at the end of the run, the nodes whose logs it compared."""
+    """The nodes whose logs Acked compared. Set only for a promotion that Acked forced at the end of the run."""
 
     def has_effect(self, *effects: Effect) -> bool:
         """Return whether the fault declares one of these effects. False if it is known to have done nothing."""
@@ -149,7 +149,7 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def effective_ns(self) -> int | None:
-        """When the harness began to collect evidence of the injection, or None if `inject` has not finished."""
+        """The estimated time at which the fault took effect, or None if `inject` has not finished."""
         observed_ms = max((evidence.observed_ms for evidence in self.injected), default=0)
         return None if self.injected_ns is None else self.injected_ns - observed_ms * 1_000_000
 

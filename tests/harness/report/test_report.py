@@ -217,7 +217,7 @@ def test_the_page_of_a_run_shows_its_verdict_statistics_and_guarantee(verdict: V
     for expected in (
         verdict.upper(), SYMBOLS[verdict], "812", "2 permitted, 1 forbidden",
         "0.25 s", "3 operations, 60 bytes", "1.50 s", "2.0 ms", "30.0 ms", "What was guaranteed",
-        "after a failover: a suffix", "2.000 s", "3.000 s", "4.000 s", "seed 7",
+        "a failover dropped a suffix", "2.000 s", "3.000 s", "4.000 s", "seed 7",
     ):  # fmt: skip
         assert expected in text
 

@@ -66,7 +66,7 @@ class Downtime:
             await machine.kill()  # the injection was interrupted, so only some processes may have been killed
         again = "" if await database_pids(world.system, machine) else " again"
         if not again and self._emptied.get(name):
-            # The server was killed, so these processes must be leftover commands that Acked ran on the node.
+            # The server was killed, so any remaining process must belong to a command that Acked ran on the node.
             await database_pids(world.system, machine, kill=True)
             again = " again"
         self._held.discard(name)
@@ -135,7 +135,7 @@ class NodeFault(Fault):
 
     @cached_property
     def _touched(self) -> set[str]:
-        """The nodes on which healing has something to undo. Add a node before changing it."""
+        """The nodes on which healing has something to undo. Add each node before injecting the fault on it."""
         return set()
 
     @cached_property
@@ -165,7 +165,7 @@ class CrashOptions(Options, frozen=True):
         """Crash a machine at the crash point. Return the killed pids, or none if the point was not reached."""
         assert self.at is not None, "the options name a step"
         target = as_capability(world.machine(name), CrashPoints)
-        async with world.alone(name, "steps"):  # a process can have only one tracer
+        async with world.alone(name, "steps"):  # `crash_at` traces the server, which allows only one tracer
             return await target.crash_at(self.at, count=self.count, power=power, within_s=self.within_s)
 
     def missed(self, name: str) -> str:
@@ -186,7 +186,7 @@ def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | No
 
 
 def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a random crash. Some crashes are short, so that the node restarts before its leases expire."""
+    """Generate a random crash. Sometimes the node is restarted quickly, before its leases expire."""
     if draws.chance(0.5):
         for_s = draws.choice(SOON_S) if draws.chance(0.5) else None
         return InjectionSpec(target=draws.choice(ONE + MANY), for_s=for_s)

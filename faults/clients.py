@@ -28,8 +28,8 @@ class PinClients(Fault):
     """Makes every fourth client send its writes to the target, whatever the target's role.
 
     Some systems rely on external failover tooling, which Acked simulates with its *operator*. While the fault
-    lasts, the operator cannot reach the target. If the target is a primary and is replaced, it therefore keeps
-    acting as a primary, even after a restart. When the fault is healed, the operator stops it and lets it rejoin.
+    lasts, the operator cannot demote the target, which may keep acting as a primary after a failover or a restart.
+    When the fault is healed, the operator stops the old primary and lets it rejoin.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -41,7 +41,7 @@ class PinClients(Fault):
 
     @property
     def effects(self) -> Collection[Effect]:  # type: ignore[override]
-        """The fault's effects. They include `UNFENCED` if only Acked's operator can stop an old primary."""
+        """The fault's effects. They include `UNFENCED` if the system relies on the operator for fencing."""
         operated = self._system is not None and ReplicaGroup.of(self._system)
         return (Effect.PINNED, Effect.UNFENCED) if operated else (Effect.PINNED,)
 

@@ -1,8 +1,8 @@
 """Computes the lifetime of each copy of a log entry: when a node stored it, where, and what destroyed it.
 
 A copy exists from the moment a node reports that it stored the entry until a fault or a truncation destroys it.
-If a node merely restarts without a flushed entry, the copy still counts as existing, because the node was required
-to keep it. An entry is identified by its epoch (Raft's term) and its offset.
+A node must keep what it has flushed, so a flushed copy counts as existing even if it is missing after a restart.
+An entry is identified by its epoch (Raft's term) and its offset.
 """
 
 import enum
@@ -52,7 +52,7 @@ class Copy(Struct, frozen=True, kw_only=True):
 
 
 class _Incident(Struct, frozen=True, kw_only=True):
-    """A truncation or fault that may destroy copies. `until` is its position in the run's list of node events."""
+    """A truncation or fault that may destroy copies. `until` is the index of the last node event up to its end."""
 
     loss: CopyLoss
     from_ns: int

@@ -5,7 +5,7 @@ elected, and its followers truncate any entries that this log lacks. Each electi
 `log_epoch` and `log_offset`. The elections alone therefore determine which entries the final log must contain.
 
 Epoch numbers increase, with one exception. If an operator promotes a node whose disk was destroyed, the node may
-reuse an old number, because it consults no other node. Elections from that number on cannot be ordered.
+reuse an old number. That number and higher ones then no longer show the order of the elections.
 """
 
 from collections.abc import Iterable, Mapping

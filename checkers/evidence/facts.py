@@ -54,7 +54,7 @@ class RunFacts:
 
     @cached_property
     def changed(self) -> Mask:
-        """The writes that certainly changed data, because no other write has the same key and value."""
+        """The writes whose pair of key and value is unique. A repeated write might not change any data."""
         ledger = self.ledger
         order = np.lexsort((ledger.value, ledger.key))
         twice = (np.diff(ledger.key[order]) == 0) & (np.diff(ledger.value[order]) == 0)
@@ -78,7 +78,7 @@ class RunFacts:
                 any(evidence.cut for evidence in injection.injected),
                 (end_ns - injection.from_ns) / 1e9,
             )
-            # TCP retransmits after 0.2 s and then doubles the interval, so the outage outlasts the partition.
+            # After a partition heals, traffic resumes only when TCP retransmits. TCP's delay doubles from 0.2 s.
             brief = (1.5 * (2 * lasted_s + 0.2) if cut else 2 * lasted_s) < self.run.shortest_timeout_s
             if (
                 not (cut or injection.flushes_stalled)
@@ -101,10 +101,10 @@ class RunFacts:
         return last.epoch if last else None
 
     def may_forget(self, before: Elected, after: Elected) -> bool:
-        """Return whether a node that won the election `before` is permitted to reuse an epoch number in `after`.
+        """Return whether a node that won the election `before` may reuse an epoch number in the election `after`.
 
-        It is permitted if the node's disk was destroyed and the node was the only voter in `after`. It is also
-        permitted if the winner or a voter may have lost its record of the epoch because its disk faked flushes.
+        It may do so if its disk was destroyed and it was the only voter, or if it or a voter may have forgotten
+        the epoch because of faked flushes.
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True
@@ -141,7 +141,7 @@ class RunFacts:
         return frozenset(self.contract.nodes) - possibly_down_nodes(self.run.injections, promotion.from_ns)
 
     def next_surviving(self, key: str, after_ns: int) -> LedgerRow | None:
-        """Return the first acknowledged, surviving write invoked after `after_ns` that shares a log with `key`.
+        """Return the first acknowledged, surviving write invoked after `after_ns` in the log that stores `key`.
 
         All keys are assumed to share one log if the nodes' status includes a log offset. Otherwise only writes to
         `key` are considered.

@@ -5,7 +5,7 @@ A failover counts as such a test if all of these conditions are met:
 - The former primary acknowledged writes shortly before a fault made it unavailable. The fault either stopped it,
   or isolated it from its successor or from its clients.
 - Another node took over before the former primary resumed its role. This may happen after the workload has ended.
-- The new primary acknowledged a write, and the data at the end of the run derives from its log.
+- The new primary acknowledged a write, and the final data derives from the new primary's log.
 
 Failovers are taken from the elections that the nodes report. If the system reports none, they are inferred from
 status samples and from the replies to clients.
@@ -104,8 +104,8 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> tuple[Takeove
                 )
             )
             if why_inconclusive is not None and not term.followed:
-                # This node may still have had the data from its previous term as primary. In that case, the
-                # final data did not pass through the failovers between its two terms, so skip them.
+                # If this node was primary before, it may have resumed with its old data. The failovers since
+                # that earlier term then had no effect on the final data, so skip them.
                 resumed = term.node
         elif former.node == resumed and facts.run.statuses:
             resumed = None
@@ -143,7 +143,7 @@ def _terms_by_samples(run: RecordedRun, final_primary: str) -> Iterator[_Term]:
         elif sample.node != leader.node:
             if not (followed or sample.epoch > leader.epoch > 0 or leader.node not in claiming):
                 continue
-            # The harness restarts the former primary when the clients stop, so do not assume that it stayed down.
+            # After the workload, nodes are restarted, so the former primary may have run since its last sample.
             vacant_ns = leader.at_ns if sample.at_ns <= run.stopped_ns else sample.at_ns
             yield _Term(node=sample.node, at_ns=sample.at_ns, vacant_ns=vacant_ns, followed=followed)
         leader = sample
@@ -168,7 +168,7 @@ def _terms_by_replies(facts: RunFacts, final_primary: str) -> Iterator[_Term]:
 
 
 def _final_term(run: RecordedRun, final_primary: str) -> _Term:
-    """Return the final primary's term. Its start is unknown, so date it after all faults and the workload."""
+    """Return the final primary's term, with a time at which the workload and all faults had ended."""
     healed_ns = (injection.until_ns for injection in run.injections if injection.until_ns is not None)
     return _Term(node=final_primary, at_ns=max((run.stopped_ns, *healed_ns)))
 
@@ -187,7 +187,7 @@ def _why_not_a_test(facts: RunFacts, before: _Term, term: _Term, until_ns: int) 
     if not causes and active_injections(
         facts.switchovers, since_ns=term.vacant_ns or term.at_ns, until_ns=term.at_ns
     ):
-        return f"{former} handed over to {term.node}, and had not failed"
+        return f"{former} handed over to {term.node} and had not failed"
     if not (causes or _elected_without(term.election, former) or _replaced_in_recovery(facts.run, term, own)):
         return f"nothing shows that {former} was unavailable when {term.node} became the primary"
     causes = causes or own
@@ -233,7 +233,7 @@ def _made_unavailable(injection: Injection, former: str, term: _Term, tolerance_
     if injection.has_effect(Effect.KILLED, Effect.PAUSED):
         return former in injection.targets
     if term.election is None and term.vacant_ns is None:
-        return False  # Replies do not identify the primary, because both sides of a partition may answer.
+        return False  # Without elections or status samples, it is unknown which side had the primary.
     if term.election is not None and former in term.election.heard:
         return False
     if links := [set(link) for evidence in injection.injected for link in evidence.cut]:
@@ -247,7 +247,7 @@ def _elected_without(election: Elected | None, node: str) -> bool:
 
 
 def _acknowledged_in_term(facts: RunFacts, former: str, term: _Term, until_ns: int) -> bool:
-    """Return whether a write was acknowledged in a term. The harness's final test write also counts.
+    """Return whether a write was acknowledged in a term. The write that checks for recovery also counts.
 
     Many systems forward writes to the primary, so a reply from any node except the former primary counts.
     """

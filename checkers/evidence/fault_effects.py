@@ -35,8 +35,8 @@ class Destruction(Struct, frozen=True, kw_only=True):
 def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tuple[Destruction, ...]:
     """Return the disk losses, disk damage and power failures, sorted by time. If `kills` is true, add the kills.
 
-    If an injection failed halfway, its interval extends until the fault was healed. So does the interval of disk
-    damage, because healing replaces the disk with a blank one if the node refuses to start.
+    If an injection failed halfway or damaged a disk, its interval extends until the fault was healed. Healing can
+    itself destroy data, because it may replace a damaged disk with a blank one.
     """
     found = [
         destruction

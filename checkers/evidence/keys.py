@@ -1,8 +1,7 @@
 """Splits the operations of a run by key, as input for the linearizability and isolation checkers.
 
-Only writes and reads from the primary are included. Reads that a client directs to a specific node may be stale,
-so they are left out. This module also links each violation that those checkers find to the writes involved, so
-that the report can group violations by cause.
+Reads that a client directs to a specific node may be stale, so they are left out. This module also links each
+violation that those checkers find to the writes involved, so that the report can group violations by cause.
 """
 
 from collections import Counter
@@ -159,7 +158,7 @@ def link_to_causes(run: RecordedRun, result: CheckResult) -> CheckResult:
 
 
 def _add_involved_writes(run: RecordedRun, groups: Sequence[Sequence[int]]) -> list[tuple[int, ...]]:
-    """Extend each group of operation ids with the writes that reads in the group wrongly showed or omitted."""
+    """Extend each group of operation ids. For each read, add the writes that it wrongly showed or omitted."""
     facts = RunFacts(run)
     operations = run.history.with_ids(id_ for group in groups for id_ in group)
     writes = {operation.id: tuple(_misread_writes(facts, operation)) for operation in operations}

@@ -69,7 +69,7 @@ class Ledger(Struct, frozen=True, kw_only=True):
     outcome: NDArray[np.int8]
     epoch: Ints
     replied_epoch: Ints
-    """The epoch given in the reply. It can exceed `epoch`, which `RunFacts.ledger` corrects for retried writes."""
+    """The epoch given in the reply. It can exceed `epoch` if the client retried the write on a new primary."""
     offset: Ints
     node: Ints
     degraded: Mask

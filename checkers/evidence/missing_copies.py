@@ -1,7 +1,7 @@
 """Explains writes that were acknowledged with too few copies: whose copy was missing, and in which situation.
 
-A *special situation* is one that can explain missing copies. It begins when a disk reports errors, when a primary
-steps down, or when a primary becomes *degraded*, which means that it continues with fewer copies than usual.
+Three *situations* can explain missing copies: a disk reports errors, a primary has stepped down, or a primary is
+*degraded*, which means that it continues with fewer copies than usual.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,8 +25,8 @@ DISK_ERROR = "after-a-disk-error"
 def group_missing_copies(facts: RunFacts, copies: Copies) -> Iterator[tuple[Mask, Diagnosis]]:
     """Group the writes that had too few copies. Yield each group as a mask over all writes, with its diagnosis.
 
-    If one special situation covers all these writes, they form one group. Otherwise they are grouped by whether
-    the primary's or a replica's copy was missing.
+    If all these writes were acknowledged in one kind of situation, they form one group. Otherwise they are grouped
+    by whether the primary's or a replica's copy was missing.
     """
     if not copies.short.any():
         return
@@ -58,7 +58,7 @@ def late_copies(facts: RunFacts, write: LedgerRow, holders: Holders) -> list[tup
 
 
 def _situations(facts: RunFacts, copies: Copies) -> Iterator[tuple[ExplanationStep, Mask]]:
-    """Yield an explanation step for each special situation, with a mask of the writes acknowledged during it."""
+    """Yield an explanation step for each situation, with a mask of the writes acknowledged during it."""
     ledger = facts.ledger
     for injection in facts.run.injections:
         if injection.has_effect(Effect.DISK_FAILED):
@@ -131,7 +131,7 @@ def _diagnosis(facts: RunFacts, copies: Copies, mask: Mask, situation: Explanati
     ]
     acted = (each for each in facts.run.injections if each.injection_proven)
     faults = active_injections(acted, since_ns=write.call_ns, until_ns=write.end_ns)[-2:]
-    # Leave out a fault that started the situation, so that the timeline does not mention it twice.
+    # If `situation` already describes a fault, do not list that fault again.
     context = [step for step in map(fault_step, faults) if not situation or step.at_ns != situation.at_ns]
     primary = holders.primary or "the system"
     count = share_of(ledger.operations(mask), ledger.operations(ledger.acknowledged()), "acknowledged write")

@@ -1,8 +1,7 @@
 """Indexes the node events of a run, which are the nodes' own reports of what they stored, truncated and so on.
 
-A node emits an event before it tells anyone else what it did, and its events arrive in order. Once an event has
-arrived, all earlier events of that process are therefore known. If none of them reports a log entry as stored,
-the process had not stored it.
+A server process emits an event before it tells anyone else what it did, and the harness receives these events in
+order. If no event up to a given one reports a log entry as stored, the process had not stored the entry by then.
 """
 
 from array import array
@@ -66,7 +65,7 @@ class NodeEventIndex:
     def degraded_states(
         self, node: str | None, epoch: int | None, *, from_ns: int, until_ns: int
     ) -> tuple[tuple[str, ...], ...]:
-        """Return each set of in-sync replicas that a primary had in an interval, if it ran with reduced copies."""
+        """Return the sets of in-sync replicas from the `Degraded` events that apply to an interval."""
         if node is None or epoch is None:
             return ()
         log = self._degraded.get((node, epoch), [])

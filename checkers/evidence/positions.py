@@ -1,6 +1,6 @@
 """Computes the log position of a node at a given time from the events that the node reported.
 
-Reading a scenario imports this module, so it must not import numpy, which is slow to load.
+This module must not import numpy, which would slow down the parsing of scenario files.
 """
 
 from typing import NamedTuple
@@ -9,7 +9,7 @@ from harness.api import Applied, Medium, RecordedRun, Started, Stored, Truncated
 
 
 class Position(NamedTuple):
-    """A node's last reported offset in memory, on disk, and in its readable state."""
+    """The last offsets that a node reported as stored in memory, flushed to disk, and applied."""
 
     memory: int
     disk: int

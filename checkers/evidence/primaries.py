@@ -19,8 +19,7 @@ from harness.api import Cause, RecordedRun, Role
 from harness.api.observer import StatusSample
 
 SAMPLE_NS = 250_000_000
-"""The interval between two status samples of a node. A sample may reflect a state up to this much later than its
-timestamp."""
+"""The interval between two status samples of a node. The node may answer this long after a sample's timestamp."""
 
 
 class Term(Struct, frozen=True, kw_only=True):

@@ -120,7 +120,7 @@ def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
 
 
 def without_final_state(checker: str, run: RecordedRun) -> CheckResult | None:
-    """Return the result for `checker` to report if the run has no final state to check reads against, or None."""
+    """Return None if the run has a final state. Otherwise return the result that `checker` should report."""
     if run.left_down:
         return not_applicable(checker, NO_RECOVERY)
     return inconclusive_result(checker, NO_FINAL_STATE) if run.final_primary is None else None
@@ -148,7 +148,7 @@ def miss_diagnosis(
 ) -> Diagnosis:
     """Diagnose reads that missed writes.
 
-    `what` completes a title that begins with, for example, "3 reads". For `role`, see `describe_miss`.
+    The title has the form "3 reads <what>". For `role`, see `describe_miss`.
     """
     read, write = misses[0]
     node, answered_ns = read.node or "a node", read.return_ns or read.call_ns

@@ -20,7 +20,7 @@ from harness.api import (
 )
 from harness.api.checker import in_order
 
-if TYPE_CHECKING:  # These modules import numpy, which is too slow to load when a scenario is read.
+if TYPE_CHECKING:  # These modules import numpy, which would slow down the parsing of scenario files.
     from checkers.evidence.facts import RunFacts
     from checkers.evidence.ledger import LedgerRow
 
@@ -132,7 +132,7 @@ def fault_step(injection: Injection) -> ExplanationStep:
     else:
         text = f"{fault_name(injection)} begins{detail}"
     if detail and injection.has_effect(Effect.KILLED) and injection.injected_ns is not None:
-        # A scenario can delay a kill until the node reaches a given state, so show when it happened.
+        # A kill may wait for the node to reach a given state, so also show when the node was killed.
         text += f", by {at(injection.injected_ns)}"
     return ExplanationStep(injection.from_ns, text)
 

@@ -31,10 +31,10 @@ _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 def fenced(run: RecordedRun) -> Answer:
     """Check that a primary that returned from a pause or a partition acknowledged no write that was then lost.
 
-    Such a primary may receive delayed confirmations from replicas, but must acknowledge only writes that its
-    successor has. With asynchronous replication it cannot know which writes those are, so a lost write is a
-    violation only if it was invoked after the successor's election. The statistic `residual_s` is the time from
-    that election to the last acknowledgement of a lost write.
+    Such a primary must acknowledge only writes that its successor has. With asynchronous replication it cannot
+    know which writes those are, so a lost write is a violation only if it was invoked after the successor's
+    election. The statistic `residual_s` is the time from that election to the last acknowledgement of a lost
+    write.
     """
     facts = RunFacts(run)
     returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
@@ -115,7 +115,7 @@ def failover(run: RecordedRun, *, expected: bool) -> Answer:
 
 
 def _before_final_cut(run: RecordedRun) -> RecordedRun:
-    """Return the part of the run before all nodes lose power at its end. Any node may be primary after that."""
+    """Some scenarios end by cutting the power of all nodes. Return the part of the run before that."""
     cut_ns, history = run.final_cut_ns, run.history
     return replace(
         run,

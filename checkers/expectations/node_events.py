@@ -1,6 +1,6 @@
-"""Checks a scenario's expectations about what nodes report: refused elections, truncations and interrupted work.
+"""Checks a scenario's expectations about refused elections, truncations, and unapplied or unflushed log entries.
 
-Reading a scenario imports this module, so it must not import numpy, which is slow to load.
+This module must not import numpy, which would slow down the parsing of scenario files.
 """
 
 from collections.abc import Iterator

@@ -4,7 +4,7 @@ A scenario describes the faults of a test run, and its expectations state what m
 required event does not happen, such as a loss that the scenario should provoke, the run is inconclusive. If a
 forbidden event happens, the run fails.
 
-Reading a scenario imports this module, so it must not import numpy, which is slow to load.
+This module must not import numpy, which would slow down the parsing of scenario files.
 """
 
 from collections.abc import Callable, Mapping
@@ -76,7 +76,7 @@ def _loss(choice: str, run: RecordedRun, results: Results) -> Answer:
         title = f"{lost_of(lost, acknowledged or 0)}, and the scenario expects no loss"
         return _group_under(broken(seen), results, "durability", "loss", title)
     if choice == "none" and looked_for != acknowledged:
-        return not_shown(f"{seen}, but only {looked_for} of {acknowledged} were looked for")
+        return not_shown(f"{seen}, but only {looked_for} of {acknowledged} were checked")
     return met(seen)
 
 

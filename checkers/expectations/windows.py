@@ -27,7 +27,7 @@ _Size = Annotated[float, Meta(ge=0)]
 
 
 class During(Options, frozen=True):
-    """The options of `blocked` and `flowing`. `during` is the name of one injection or of a type of fault."""
+    """The options of `blocked` and `flowing`. `during` names one of the scenario's faults, or a type of fault."""
 
     during: _Injection
     after_s: _Size = GRACE_S

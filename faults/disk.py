@@ -138,7 +138,7 @@ class BrokenDisk(NodeFault):
     """The base class of faults that make the targets' disks misbehave until the fault is healed.
 
     `inject` returns once the fault has affected the server, or after `_within_s` seconds. A subclass may set
-    `_shown_by` to a function that tells from the result of a disk probe whether the fault is active.
+    `_shown_by` to a function that takes a disk probe and returns whether the fault is active.
     """
 
     needs: tuple[Capability, ...] = (FaultyDisk,)
@@ -321,7 +321,6 @@ class SlowDisk(BrokenDisk):
 
 
 def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
-    """Generate a flush stall. Prefer targets whose stalled flushes should block all acknowledgements."""
     return InjectionSpec(
         target=draws.choice((*ONE, "replicas", "replicas", "all") if nodes > 1 else ("primary",))
     )
@@ -330,9 +329,9 @@ def _draw_stall(draws: Draws, nodes: int) -> InjectionSpec:
 class FlushStall(NodeFault):
     """Blocks all flushes on the targets until the fault is healed.
 
-    A write that is both invoked and acknowledged during the stall cannot have been flushed on a target. The stall
-    counts as effective even if the server never attempts a flush. Another fault on the same node may end the stall
-    early, so the evidence records how long the stall lasted.
+    A write that is both invoked and acknowledged during the stall cannot have been flushed on a target. This is
+    true even if the server never attempts a flush, so the stall still counts as effective in that case. The
+    evidence records how long the stall lasted, because another fault on the same node may end it early.
     """
 
     needs = (StallsFlushes,)

@@ -78,7 +78,7 @@ DEFAULT_TARGETS: dict[Shape, str | None] = {
     Shape.BRIDGE: "replica",
     Shape.ONE_WAY: "primary",
 }
-"""The target of each shape if the scenario does not specify one."""
+"""The target that each shape uses if the scenario specifies no target."""
 
 
 NEED_THREE = (Shape.HALVES, Shape.ISOLATED, Shape.MAJORITY_RING, Shape.BRIDGE)
@@ -202,7 +202,7 @@ class _Options(Options, frozen=True):
     ] = Direction.MUTE
     brief: Annotated[
         bool,
-        Meta(description="collect evidence in the background, so that the partition can end after 0.1 s"),
+        Meta(description="do not wait for the pings that confirm the partition, so that it can be short"),
     ] = False
 
 

@@ -72,8 +72,9 @@ class Promote(Fault):
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         """Promote the node, and return its status as evidence. The system may refuse the promotion.
 
-        Normally, the node must report that it is the primary. After a manual or forced promotion, a higher epoch
-        is sufficient, because the node may be unable to serve requests until its replicas reconnect.
+        The node must report that it is the primary. If the promotion is forced or the system has no automatic
+        failover, it is enough that the node's epoch increases, because the node may be unable to serve requests
+        until its replicas reconnect.
         """
         name = _single_target(targets)
         manual = self._force or world.system.contract().failover.kind is Failover.MANUAL
@@ -132,7 +133,7 @@ class Switchover(Fault):
         except NodeError as error:
             error_suffix = f": {error}"
             if Permit.SWITCHOVER_SUFFIX not in world.system.contract().permits:
-                self.effects = ()  # the system may now fail over instead, so do not check this as a switchover
+                self.effects = ()  # the request failed, so a new primary may be the result of a failover
         loop = asyncio.get_running_loop()
         end = loop.time() + _PROMOTED_S + world.cluster.patience_s / 4
         while not (new := await primaries() - before):
@@ -292,7 +293,7 @@ class FailoverCommand(Fault):
         return (Evidence(what="a failover is not undone", shown=True),)
 
     async def _run(self) -> None:
-        # Capture the output in a file. A pipe would stay open if the command starts a server that inherits it.
+        # Use a file, because reading a pipe would hang if the command started a server that inherited the pipe.
         with tempfile.TemporaryFile() as output:
             try:
                 process = await asyncio.create_subprocess_exec(

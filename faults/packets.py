@@ -151,7 +151,7 @@ class Flaky(Fault):
         return (await probes.reopened(world, self._links),)
 
     async def _delay(self, world: World) -> tuple[Evidence, ...]:
-        """Return evidence that a ping's round trip takes at least twice the delay, unless all pings are lost."""
+        """Check that a ping's round trip takes at least twice the delay. Return () if no ping is answered."""
         loop = asyncio.get_running_loop()
         least_ms = 2 * self._faults.delay_ns // _MS
         timeout_s = 2 * self._faults.delay_ns / 1e9 + 2 * self._faults.jitter_ns / 1e9 + 1.0
@@ -195,10 +195,7 @@ class _ClogOptions(_LinkOptions, frozen=True):
 
 
 class Clog(Fault):
-    """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed.
-
-    The option `swizzle_ms` implements the "swizzle-clogging" of FoundationDB's simulator.
-    """
+    """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed."""
 
     needs: tuple[Capability, ...] = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)

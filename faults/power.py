@@ -51,7 +51,7 @@ class PowerCut(NodeFault):
         self._cached: set[str] = set()
 
     async def suits(self, world: World, name: str) -> bool:
-        """Return whether the machine has power. With the option `at`, a process must also be running."""
+        """Return whether the machine has power and, if a crash point is set, a running process."""
         runs = self._point is None or bool(await world.machine(name).alive())
         return runs and await as_capability(world.machine(name), PowerControl).powered()
 

@@ -31,8 +31,8 @@ def sample(among: Collection[Pair], *, seed: int = 0) -> Sequence[Pair]:
 async def probe_open(world: World, among: set[Pair], *, within_s: float, seed: int = 0) -> dict[Pair, bool]:
     """Ping pairs that should be connected until all have answered or time runs out. Return which ones answered.
 
-    Pairs that an active partition, clog or power cut separates are skipped. Other faults may delay or drop pings,
-    so each retry sends more pings and waits longer.
+    A pair is skipped if its link is blocked or one of its nodes has no power. Other faults may delay or drop
+    pings, so each retry sends more pings and waits longer.
     """
     loop = asyncio.get_running_loop()
     end, heard = loop.time() + within_s, dict[Pair, bool]()

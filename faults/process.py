@@ -31,7 +31,7 @@ from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec, var
 from harness.api.servers import until
 
 _LONGEST_PERIOD_S = 5.0
-"""The longest pause-and-resume cycle of `Slow`. Its first cycle must finish before the injection times out."""
+"""The longest pause-and-resume cycle of `Slow`. A longer cycle could make the injection time out."""
 
 _RESUME_WAIT_S = 2.0
 """How long to wait for a machine to resume. Other faults may briefly stop or trace its processes."""
@@ -133,7 +133,7 @@ def _draw_some_nodes(draws: Draws, nodes: int) -> InjectionSpec:
 class Stop(_ProcessFault, NodeFault):
     """Shuts down the targets' servers as their service unit would, by default with SIGTERM. Healing restarts them.
 
-    A coordinator, such as Patroni's etcd, keeps running. On slow machines, the option `grace_s` is extended.
+    A coordinator, such as Patroni's etcd, keeps running. Slow machines get more than `grace_s` seconds to stop.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -201,8 +201,8 @@ class Pause(_ProcessFault, NodeFault):
     """Pauses every process of the targets with SIGSTOP until the fault is healed.
 
     The kernel still accepts packets, which the processes handle when they resume. If pauses overlap, the machine
-    resumes when the last pause is healed. If another fault kills a paused process, it is restarted only after the
-    pause has ended.
+    resumes when the last pause is healed. A process that is killed while paused is restarted only after the pause
+    has ended.
     """
 
     needs: tuple[Capability, ...] = (Pausable,)
@@ -225,9 +225,7 @@ class Pause(_ProcessFault, NodeFault):
         await world.pause(name, self)
         pids = sorted(await world.machine(name).alive())
         if not pids:
-            await world.resume(
-                name, self
-            )  # nothing was paused, so do not let this fault prolong a later pause
+            await world.resume(name, self)
             return idle(f"nothing ran on {name}", name)
         self._stopped[name] = frozenset(pids)
         if await as_capability(world.machine(name), Pausable).stopped():
@@ -347,7 +345,7 @@ class _PauseCycle:
 
 async def _resume(world: World, name: str, *, by: object) -> Evidence:
     if not await world.resume(name, by):
-        return Evidence(what=f"{name} released; another fault still keeps it stopped", shown=True)
+        return Evidence(what=f"{name}: healed; another fault still keeps it stopped", shown=True)
     loop = asyncio.get_running_loop()
     end = loop.time() + _RESUME_WAIT_S
     while await as_capability(world.machine(name), Pausable).stopped():

@@ -190,15 +190,14 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
         "Checks that the run tested something: writes were acknowledged, and all faults took effect."
     ),
     log_patterns.NAME: "Searches the nodes' logs for messages that must not appear.",
-    "expectations": "Checks what the scenario's author expects of the run, beyond the guarantee of the mode.",
+    "expectations": "Checks the additional expectations that the scenario declares.",
 }
 
 
 def meaning(checker: str) -> str:
     """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
-    if checker not in plugins.installed(
-        _GROUP
-    ):  # the name may be a file path, and a lookup would run that file
+    # Look up only installed checkers. Any other name may be a file path, and `lookup` would run that file.
+    if checker not in plugins.installed(_GROUP):
         return HARNESS_CHECK_DESCRIPTIONS.get(checker, "")
     try:
         docstring = plugins.lookup(_GROUP, checker).__doc__ or ""

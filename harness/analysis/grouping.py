@@ -2,8 +2,8 @@
 
 A finding is a problem that a checker reports. It may have a diagnosis, which names the violated rule and explains
 the violation step by step. Findings form one group if they have the same verdict, checker and rule, and the same
-kinds of explanation steps. A diagnosis may also name other problems that could have caused it. If one of those was
-found and affects the same operations, the finding is listed as a consequence of that problem.
+kinds of explanation steps. A diagnosis may also list possible causes of the finding. If a checker found one of
+those causes and it affects the same operations, the finding is listed as a consequence of that cause.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ from harness.text import brief, plural
 from harness.verdict import Verdict
 
 STEPS = 7
-"""The maximum number of a finding's lines that serve as its explanation if it has no diagnosis."""
+"""If a finding has no diagnosis, up to this many of its lines are used as the explanation."""
 
 _MOST_SEVERE_FIRST = (Verdict.FAILED, Verdict.ERROR, Verdict.INCONCLUSIVE, Verdict.PASSED)
 
@@ -61,7 +61,7 @@ def validate_findings(check: CheckResult) -> None:
 
 @dataclass(eq=False)
 class _Symptom:
-    """The findings of one check that share a diagnosis."""
+    """A symptom is a set of findings that come from one check and share a diagnosis."""
 
     checker: str
     verdict: Verdict

@@ -1,8 +1,8 @@
 """Checks that a run tested something, so that a run in which nothing happened cannot pass.
 
 A run is inconclusive if no client write was acknowledged, or if one of the scenario's preconditions was not met.
-It is also inconclusive unless there is evidence that each fault took effect and was healed. As an exception, an
-optional or fuzzer-generated fault may be idle (have no effect) if another fault in the run took effect.
+It is also inconclusive unless there is evidence that each fault took effect and was healed. However, an optional
+or fuzzer-generated fault is allowed to be idle (to have no effect) if another fault in the run took effect.
 A violation that a checker finds makes the run fail regardless of these conditions.
 """
 
@@ -36,8 +36,8 @@ def check_preconditions(
     """Return `passed` if the run tested something, and otherwise `inconclusive` with the reasons.
 
     `acknowledged` is the number of acknowledged client writes, and `planned` the number of planned faults.
-    `optional` contains the ids of the optional faults. `killed` means that the harness was killed before it
-    saved a verdict. `state` is None if the harness was killed before the end of the run.
+    `optional` contains the ids of the optional faults. `state` is None if the harness was killed during the run.
+    `killed` is True if it was killed at any time before it saved a verdict.
     """
     findings = (
         *_state_findings(state, acknowledged, killed=killed),

@@ -108,8 +108,8 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
         stopped_ns = max((each.return_ns or each.call_ns for each in recording.history), default=0)
     history, reports = recording.history, recording.reports
     if plugins.implements(recording.system, System.report) and not reports.complete:
-        # Ignore the log positions (epoch and offset) in replies. They are ambiguous without the nodes' complete
-        # event reports, because a new primary may acknowledge an entry that was written in an older epoch.
+        # Ignore the log positions (epoch and offset) in replies, because only complete node events show in which
+        # epoch an entry was written. A new primary may acknowledge an entry from an older epoch.
         history = without_positions(history)
     return RecordedRun(
         contract=recording.system.contract().under(recording.injections),
@@ -235,13 +235,13 @@ def _conclude(
     )
     if state.final_primary is None and (state.error or state.recovered is None):
         result = replace(result, causes=tuple(_without_redundant_causes(result)))
-    # Only the first checker that counts lost writes is used. Others use the same names for different statistics.
+    # Take the loss statistics from the first checker that counts lost writes.
     losses = next((check.statistics for check in checks if "lost" in check.statistics), None)
     return result if losses is None else _with_losses(result, losses)
 
 
 def _without_redundant_causes(result: RunResult) -> Iterator[RootCause]:
-    """Yield the causes of a run that ended early, omitting checks that are inconclusive only for that reason."""
+    """Yield the result's causes, except for inconclusive ones that only repeat that the run ended early."""
     explained = result.error is not None
     for cause in result.causes:
         if not explained or cause.clause or cause.verdict is not Verdict.INCONCLUSIVE:
@@ -287,5 +287,5 @@ def _finding(name: str, answer: Answer) -> Finding:
 
 
 def count_failovers(run: RecordedRun) -> int:
-    """Return the number of failovers that the run demonstrated. See `RunResult.failovers`."""
+    """Return the number of failovers that tested durability. See `RunResult.failovers`."""
     return int(check_expectations({"failover": "shown"}, run, ()).statistics.get("failovers", 0))

@@ -174,7 +174,7 @@ def test_of_several_pauses_the_last_to_heal_wakes_the_node() -> None:
         for pause in (first, second):
             assert all_shown(await pause.inject(world, N1))
         let_go, _ = await second.heal(world, N1)
-        assert let_go == Evidence(what="n1 released; another fault still keeps it stopped", shown=True)
+        assert let_go == Evidence(what="n1: healed; another fault still keeps it stopped", shown=True)
         assert world["n1"].is_paused, "it went on, and the next pause hid that from the evidence of the first"
         assert all_shown(await third.inject(world, N1))
         assert all_shown(await first.evidence(world, N1))

@@ -22,7 +22,7 @@ MACHINE = "machine"
 """The value of `UnexpectedExit.process` if the whole machine crashed."""
 
 Capability = Callable[..., object]
-"""A protocol of machines or of their network, or an optional method such as `System.promote`."""
+"""A `Protocol` class that a machine or a network implements, or an optional method such as `System.promote`."""
 
 Link = tuple[str, str]
 """A direction of traffic, as (source, destination). Each is a machine name or CLIENTS."""
@@ -40,7 +40,7 @@ class UnexpectedExit(Struct, frozen=True, kw_only=True):
     node: str
     process: str
     at_ns: int
-    """A machine sets this to CLOCK_MONOTONIC. The harness later converts it to the time since the run began."""
+    """A machine records the CLOCK_MONOTONIC time. The harness converts it to the time since the run began."""
     status: int
     """The exit status. A negative value is the number of a signal."""
     last_line: str = ""
@@ -102,7 +102,7 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     ip: int = 4
     seed: int = 0
     log_limit_mb: int = LOG_LIMIT_MB
-    """The size limit for each log and each `Machine.get` download. A log at the limit ends with a LOG_CUT line."""
+    """The size limit for each log and each `Machine.get` download. A truncated log ends with a LOG_CUT line."""
     disk_mb: int = DISK_MB
     needs: frozenset[Capability] | None = frozenset()
     """The capabilities that the run's faults need, or None if unknown. A cluster need not prepare any others."""
@@ -247,7 +247,7 @@ class Cluster(Protocol):
     """All machines of one run and the network between them."""
 
     exposed: str = ""
-    """Explains why other hosts can connect to the system and write to it. Empty if they cannot. Set by `up`."""
+    """If other hosts can write to the system, `up` sets this to the reason."""
 
     patience_s: float = 0.0
     """The extra seconds that Acked allows for startup, fault injection and recovery if the machines are slow."""
@@ -262,7 +262,7 @@ class Cluster(Protocol):
 
     @property
     def missing(self) -> Mapping[str, str | MissingCapability]:
-        """The reason and the fix for each missing capability, by the name of its protocol.
+        """Maps the class name of each missing capability to an explanation.
 
         A capability listed here is unavailable even if `isinstance` is true. Entries may be added during `up`.
         """

@@ -17,7 +17,7 @@ _NOUNS = {
     inspect.BoolType: "true or false",
     inspect.IntType: "a whole number",
     inspect.FloatType: "a number",
-    inspect.StrType: "a text",
+    inspect.StrType: "a string",
     inspect.DictType: "a mapping of names to values",
     inspect.ListType: "a list",
 }
@@ -87,7 +87,7 @@ class PortOptions(Options, frozen=True):
             if name not in defaults:
                 raise SettingError("ports", f"there is no port {name!r}", tuple(defaults))
             if not is_port(port):
-                raise SettingError("ports", f"{name} is a whole number from 1 to 65535, not {port!r}")
+                raise SettingError("ports", f"{name} must be a whole number from 1 to 65535, not {port!r}")
             if list(ports.values()).count(port) > 1:
                 raise SettingError("ports", f"{name} needs a port of its own, and {port} is used twice")
         return ports
@@ -133,7 +133,7 @@ def _converted(field: msgspec.structs.FieldInfo, value: object) -> Any:
         if not (expected := allowed_by(field.type)) or " - at `" in str(error):
             raise SettingError(name, f"{name} cannot be {value!r}: {error}") from error
         allowed = ("true", "false") if isinstance(kind, inspect.BoolType) else ()
-        raise SettingError(name, f"{name} is {expected}, not {value!r}", allowed) from error
+        raise SettingError(name, f"{name} must be {expected}, not {value!r}", allowed) from error
 
 
 def _described(field: msgspec.structs.FieldInfo) -> OptionField:

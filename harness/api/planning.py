@@ -1,4 +1,4 @@
-"""Records with which a fault, a system or a backend tells `acked fuzz` and `acked verify` how to use it.
+"""Data classes that tell `acked fuzz` and `acked verify` how to use a fault, a system or a backend.
 
 A fault opts in to these commands through two class attributes:
 
@@ -7,7 +7,7 @@ A fault opts in to these commands through two class attributes:
         in_matrix = Column(variants=variants_for("primary", "all"))
 
 A fault without these attributes is injected only if a scenario names it. The fuzzer generates a third-party fault
-only if `--fault` names it. Otherwise, installing a package would change the scenario generated from each seed.
+only if `--fault` names it, so that installing a package does not change which scenario a seed generates.
 
 The matrix is the set of test cases that `acked verify` runs: every fault scenario in every replication mode.
 """
@@ -50,7 +50,7 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
     injection: Callable[[Draws, int], InjectionSpec] = draw_one_target
     """Generates one injection from a random source and the number of nodes."""
     covered: bool = True
-    """Whether a system's guarantees should hold under this fault. They need not if a disk ignores flushes."""
+    """Whether a system's guarantees should hold under this fault."""
     crash: bool = False
     """The fault can be injected at an exact point in a write, such as just before a flush."""
     operated: bool = False
@@ -124,10 +124,9 @@ class CustomFaultScenario(Struct, frozen=True, kw_only=True):
 
 
 class KnownBadConfiguration(Struct, frozen=True):
-    """A mode that must lose acknowledged writes in `fault_scenario`, whatever the settings.
+    """A positive control: a mode that is known to lose acknowledged writes in `fault_scenario` with any settings.
 
-    If it loses none, the scenario's faults were too weak to test anything. Acked then does not let the scenario
-    pass in any other mode.
+    If no write is lost, the faults were too weak, and the scenario cannot pass in any other mode.
     """
 
     fault_scenario: str
@@ -149,8 +148,7 @@ class DefaultMatrix(Struct, frozen=True, kw_only=True):
     server_timeout_s: float = 0.0
     """The minimum timeout that the clients of a real database need on this backend."""
     least_timeout_s: float = 0.0
-    """If the system's longest timeout is shorter than this, Acked raises it. Set this on a backend where faults
-    need several seconds to take effect."""
+    """Acked increases the system's longest timeout to at least this value. Set this if faults act slowly."""
     rate: float | None = None
     """A reduced rate of operations per second, for a slow backend."""
 

@@ -4,8 +4,8 @@ An adapter implements `ReplicatedServer` for one node, and `ReplicaGroup` does t
 
 1. Monitor: ask the primary for its log position several times a second, over the network that the clients use.
 2. Fence: if the primary stops answering, kill it so that it acknowledges no more writes.
-3. Choose: detach the replicas and select the one with the longest log. This step waits until enough caught-up
-   replicas answer. At least one of them must be certain to have every write that the replication mode guarantees.
+3. Choose: wait until so many caught-up replicas answer that one of them must have every write that the
+   replication mode guarantees. Then detach the replicas and select the one with the longest log.
 4. Promote that replica.
 5. Rejoin: replicas whose log is a prefix of the new primary's log follow it. All other nodes are cloned again.
 
@@ -62,7 +62,7 @@ class ReplicatedServer(Protocol):
 
 
 class Demotable(Protocol):
-    """A `ReplicatedServer` that can hand over in a switchover."""
+    """A `ReplicatedServer` that supports switchovers."""
 
     async def demote(self, successor: Machine) -> int:
         """Stop acknowledging writes, and return the final log position. The server may shut down to do so.
@@ -112,7 +112,7 @@ class _Member:
         if self._process is None:
             await self.server.kill()  # an interrupted start may have left a process
             self._process = await self.server.start(primary)
-            if not self._process:  # without the process, every failover would kill and restart the replicas
+            if not self._process:
                 raise UsageError(f"`start` of {type(self.server).__name__} must return the process")
 
     async def kill(self) -> None:
@@ -144,7 +144,7 @@ class _Member:
             async with asyncio.timeout(WAIT_S):
                 await successor.reach(end := await cast(Demotable, self.server).demote(successor.machine))
         except (NodeError, TimeoutError) as error:
-            why = str(error) or f"{successor.machine.name} lacked a part of its log after {WAIT_S:g} s"
+            why = str(error) or f"{successor.machine.name} did not catch up within {WAIT_S:g} s"
             raise OperationFailed(f"{self.machine.name} stays the primary: {why}") from error
         finally:
             self._process = process if process and process.returncode is None else None
@@ -164,7 +164,7 @@ class _Member:
         elif self.needs_clone:
             self.led = 0
             if self is primary:
-                raise NodeError("the primary has lost its data, and waits for a failover")
+                raise NodeError("the primary has lost its data and is waiting for a failover")
             await self.kill()
             await primary.reach(0)
             await self.server.clone(primary.machine)
@@ -355,7 +355,7 @@ class ReplicaGroup:
             epoch = self.epoch
             try:
                 async with asyncio.timeout(self._silence_s):
-                    # A primary that is left alone is treated as unresponsive.
+                    # After `leave_alone`, the primary is treated as unresponsive.
                     while self._members[self.primary].left_alone:  # noqa: ASYNC110 - must poll
                         await asyncio.sleep(_POLL_S)
                     await self._members[self.primary].reach(0)

@@ -12,7 +12,7 @@ from harness.api.events import Elected, NodeEvent, Stored
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
 
 STEPS = (
-    "wait for as long as the scenario gives the cluster to recover",
+    "wait until the time allowed for recovery has passed",
     "read the log of every node that can be reached",
     "force the promotion of the most advanced node",
 )

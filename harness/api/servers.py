@@ -112,7 +112,7 @@ def cannot_connect(server: str, error: BaseException) -> OperationFailed:
     """Return the error to raise for a failed connection. It quotes the root cause, which drivers tend to hide."""
     while error.__cause__ is not None:
         error = error.__cause__
-    # For a refused connection, asyncio says only "Connect call failed", so use the system's message for the errno.
+    # For a refused connection, asyncio says only "Connect call failed", so use the message for the errno.
     reason = os.strerror(error.errno) if isinstance(error, ConnectionError) and error.errno else str(error)
     return OperationFailed(f"cannot connect to {server}: {reason or type(error).__name__}")
 

@@ -36,7 +36,7 @@ LEAST_ADVANCED = "least-advanced"
 OPERATOR_WAITS = "the operator waits for"
 """The prefix of the error message that is used when no replica is safe to promote."""
 SUCCESSOR = "successor"
-"""The fault target that selects a replica that is safe to promote, provided that the primary's disk is intact."""
+"""The fault target that selects the most advanced replica, once enough replicas have intact logs."""
 
 STATUS_S = 3.0
 
@@ -68,7 +68,7 @@ class Role(enum.StrEnum):
 
 
 class NodeStatus(Struct, frozen=True, kw_only=True):
-    """A node's current view of itself. Only `role` is required. Leave offsets None if the system has none."""
+    """A node's current view of itself. Only `role` is required."""
 
     role: Role
     epoch: int = 0
@@ -302,14 +302,14 @@ class System(Plugin):
         Only the sign matters. Count every entry that a node would keep if it were promoted, even if the entry is
         not applied yet. Either node may be the old primary. Raise NodeError if a node does not answer.
 
-        Without this method, Acked compares `NodeStatus.flushed`. It also does not promote a node if the cluster
-        has no primary at the end of the run.
+        Without this method, Acked compares `NodeStatus.flushed`, and does not promote a node when a run ends
+        without a primary.
         """
         raise NotImplementedError
 
     operations: Mapping[str, Collection[Effect]] = {}
-    """Maps each method that the fault `operate` may invoke to its effects. A method without effects must not
-    cause any lost writes.
+    """The methods that the fault `operate` may invoke, and their effects. A method without effects must not cause
+    any lost writes.
 
     Each method is a coroutine `method(node, **args)`. It returns a sentence that describes what it observed, or a
     mapping from each affected node to such a sentence. It raises OperationFailed if it certainly changed nothing.
@@ -375,7 +375,7 @@ class System(Plugin):
     """Additional fault scenarios for `acked verify`, by name. They cannot replace built-in scenarios."""
 
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()
-    """Modes that must lose writes in a given scenario, which proves that its faults are strong enough."""
+    """Modes that are known to lose writes in a given scenario."""
 
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
@@ -388,7 +388,7 @@ class System(Plugin):
 
     probe_settings: Mapping[str, Any] = {}
     """Settings for the probe, a run that stalls flushes to see which copies an acknowledgement waits for. They
-    must raise any client timeout to ten seconds."""
+    must set any client timeout to ten seconds."""
 
     simulated_program: str = ""
     """The Python module that `start` runs, if the backend `sim` can simulate the system. Such a system must
@@ -431,9 +431,9 @@ class ConfigurableSystem(System):
 
     @abstractmethod
     async def which_release(self, node: str) -> str:
-        """Describe the server version in use and how to select another, for the error about a rejected file.
+        """Return which server version is in use and how to select another, or "" if there is no server.
 
-        Return "" if there is no server.
+        Acked shows this text if the server rejects the configuration.
         """
 
     @abstractmethod
@@ -496,7 +496,7 @@ async def find_unready(system: System) -> list[str]:
 
 
 def shortest_timeout_s(system: System) -> float:
-    """Return the system's shortest timeout, capped at ten seconds in case the adapter omitted a shorter one."""
+    """Return the system's shortest timeout, but at most ten seconds."""
     return min([10.0, *(timeout.seconds for timeout in system.timeouts if timeout.seconds)])
 
 

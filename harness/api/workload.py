@@ -17,11 +17,11 @@ COUNTER = "counter-"
 """The prefix of counter keys. Their values are sums, not unique elements."""
 
 WAITS = 3
-"""The number of times that a run retries a test write until it succeeds: at the start, after the last fault is
-healed, and while it waits for all replicas to catch up."""
+"""The number of phases in which the harness itself writes to test the cluster: at the start, after the last fault
+is healed, and while the replicas catch up."""
 
 MOST_ATTEMPTS = 100
-"""The maximum number of writes that the harness attempts each time."""
+"""The maximum number of write attempts in each of these phases."""
 
 RESERVED = WAITS * MOST_ATTEMPTS
 """The number of writes that the harness sets aside from the workload for these attempts."""
@@ -72,7 +72,7 @@ class Workload(Plugin):
 def reserve(workload: Workload, generator: Generator, count: int) -> tuple[tuple[Invocation, ...], Generator]:
     """Take `count` writes from a generator, and return them with the rest of the generator.
 
-    Any reads among those writes are discarded. Raises UsageError if the generator yields no writes.
+    Reads that the generator yields meanwhile are discarded. Raises UsageError if it yields no writes.
     """
     generator = lift(generator)
     context = Context(now_ns=0, worker=0, process=0, busy=0)

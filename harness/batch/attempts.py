@@ -1,7 +1,7 @@
 """Executes a single run of a batch, within the run's time limit and the batch's remaining budget.
 
 Normally each run is a separate `acked run` process, so a crash or a hang does not affect other runs. A simulated
-run uses a reusable worker process instead, unless its files must be kept and there are no remote workers.
+run uses a reusable worker process instead if remote workers are available or its files need not be kept.
 """
 
 import asyncio
@@ -191,7 +191,7 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
 
 
 def _revise_reports(directory: Path, summary: RunSummary) -> None:
-    """Rewrite the saved reports of a run that is inconclusive because an expected write loss did not occur."""
+    """Rewrite the saved reports of a run with the verdict and the first cause from `summary`."""
     result = json_lines.read_record(directory / RESULTS_FILE, RunResult)
     causes = (summary.causes[0], *result.causes)
     files.write_json(directory / RESULTS_FILE, replace(result, verdict=summary.verdict, causes=causes))

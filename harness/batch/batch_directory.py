@@ -43,7 +43,7 @@ FAILED_SCENARIOS = "failed"
 
 @contextlib.contextmanager
 def lock(root: Path) -> Iterator[bool]:
-    """Try to lock a results directory, and yield whether that succeeded. A killed process releases the lock."""
+    """Try to lock a results directory with `flock`, and yield whether that succeeded."""
     with files.explain_write_errors(root, "; name another place with --results"):
         root.mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
@@ -92,7 +92,7 @@ def resume_record(directory: Path, old: BatchRecord, new: BatchRecord, advice: s
         updated=new.updated,
         budget_s=new.budget_s,
         starts=old.starts + 1,
-        missing=max(old.missing, lost),  # a lost run may have found a violation that a rerun would miss
+        missing=max(old.missing, lost),
     )
 
 
@@ -175,7 +175,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
-    """Count the distinct runs. A run of an unplanned test case comes from a corrupted line, and is ignored."""
+    """Count the distinct runs, ignoring any whose test case is not part of the batch."""
     planned = {test_case.name for test_case in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})

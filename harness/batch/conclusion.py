@@ -91,7 +91,7 @@ def conclude_batch(
 def conclude_test_case(
     name: str, runs: Sequence[JournalEntry], known: Sequence[KnownFinding] = (), *, group: str = ""
 ) -> TestCaseResult:
-    """Combine the runs of a test case into one result. As its example, prefer a run whose files were kept."""
+    """Combine the runs of a test case into one result."""
     state = state_of(runs, known)
     if not runs:
         return TestCaseResult(
@@ -255,7 +255,7 @@ def save(result: BatchResult) -> str | None:
         *test_cases.values(),
         *(each.example for each in result.findings if test_cases.keys() & each.test_cases),
     )
-    # A test case also fails if Acked misses a deliberately planted bug. Its runs passed, so they are not copied.
+    # A run that missed a planted bug has passed, although its test case fails. Its scenario is not copied.
     names = {Path(run.name).name for run in examples if run and run.verdict is not Verdict.PASSED}
     wanted = (directory / TEST_CASES / f"{name}.yaml" for name in names)
     sources = [path for path in sorted(wanted) if path.is_file() and not path.is_symlink()]

@@ -168,7 +168,7 @@ async def test_a_switchover_to_a_replica_that_stays_behind_is_undone(group, n1, 
     n2.lags = True
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(replica_group, "WAIT_S", 0.01)
-        with pytest.raises(api.OperationFailed, match="n1 stays the primary: n2 lacked"):
+        with pytest.raises(api.OperationFailed, match="n1 stays the primary: n2 did not catch up"):
             await group.switch_over("n2")
     n2.lags = False
     await settle(group)

@@ -41,7 +41,7 @@ def file(tmp_path: Path) -> Path:
         ("failover: automatic, ", "", "4:1: contract.failover: failover is missing"),
         ("rejoin", "join", "7:1: requests: 'join' is not known"),
         ("{directory}", "{dir}", "9:1: start: 'dir' is not known; allowed: node"),
-        ("[./client]", "./client -v", "6:1: client: client is a list"),
+        ("[./client]", "./client -v", "6:1: client: client must be a list"),
     ],
 )
 def test_a_mistake_has_its_line(file: Path, before: str, after: str, message: str) -> None:

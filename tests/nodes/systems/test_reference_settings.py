@@ -17,7 +17,7 @@ from nodes.systems.reference import ReferenceSystem
     [
         (["n1", "n9", "n7"], "no node is called n9, n7", ("n1", "n2", "n3")),
         ([1], "sync_set cannot be [1]: Expected `str`, got `int` - at `$[0]`", ()),
-        ("n1", "sync_set is a list, not 'n1'", ()),
+        ("n1", "sync_set must be a list, not 'n1'", ()),
     ],
 )
 def test_an_invalid_sync_set_is_refused_with_the_allowed_nodes(

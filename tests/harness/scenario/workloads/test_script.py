@@ -82,14 +82,14 @@ def write(f, key, value):
         ({"calls": [3]}, "calls.0 is not a mapping"),
         (
             {"calls": [{"at": -1, "f": "get"}]},
-            "calls.0: at is a number of at least 0 and below 86400, not -1",
+            "calls.0: at must be a number of at least 0 and below 86400, not -1",
         ),
-        ({"calls": [{"at": True, "f": "get"}]}, "calls.0: at is a number"),
-        ({"calls": [{"at": float("nan"), "f": "get"}]}, "calls.0: at is a number"),
-        ({"calls": [{"at": float("inf"), "f": "get"}]}, "calls.0: at is a number"),
-        ({"calls": [{"at": 1, "by": -1, "f": "get"}]}, "calls.0: by is a whole number"),
-        ({"calls": [{"at": 1, "by": True, "f": "get"}]}, "calls.0: by is a whole number"),
-        ({"calls": [{"at": 1, "f": "get", "args": ["k"], "node": 1}]}, "calls.0: node is a text"),
+        ({"calls": [{"at": True, "f": "get"}]}, "calls.0: at must be a number"),
+        ({"calls": [{"at": float("nan"), "f": "get"}]}, "calls.0: at must be a number"),
+        ({"calls": [{"at": float("inf"), "f": "get"}]}, "calls.0: at must be a number"),
+        ({"calls": [{"at": 1, "by": -1, "f": "get"}]}, "calls.0: by must be a whole number"),
+        ({"calls": [{"at": 1, "by": True, "f": "get"}]}, "calls.0: by must be a whole number"),
+        ({"calls": [{"at": 1, "f": "get", "args": ["k"], "node": 1}]}, "calls.0: node must be a string"),
         (
             {"of": "mixed", "calls": [{"at": 1, "f": "txn", "args": [[["increment", "k", 1]]]}]},
             "only in a script of bank",
@@ -115,7 +115,7 @@ def write(f, key, value):
             {"of": "mixed", "calls": [{"at": 1, "f": "txn", "args": [[["get", 5, None]]]}]},
             "calls.0.args: txn takes a list of steps",
         ),
-        ({"calls": [{"at": 1, "by": "x", "f": "get"}]}, "calls.0: by is a whole number"),
+        ({"calls": [{"at": 1, "by": "x", "f": "get"}]}, "calls.0: by must be a whole number"),
         ({"calls": [{"at": 1, "f": "get", "when": 3}]}, "calls.0: unknown option 'when'"),
         ({"calls": [{"at": 1}]}, "calls.0: f is missing"),
         (
@@ -157,7 +157,7 @@ def write(f, key, value):
             "calls.1 writes k, as calls.0",
         ),
         ({"of": "banana"}, "of cannot be 'banana'"),
-        ({"calls": "all"}, "calls is a list"),
+        ({"calls": "all"}, "calls must be a list"),
     ],
 )
 def test_invalid_script_options_are_refused(options, message):

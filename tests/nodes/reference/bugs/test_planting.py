@@ -113,7 +113,7 @@ def test_an_unknown_bug_is_refused_with_the_list_of_known_ones() -> None:
 
 @pytest.mark.parametrize("value", [["half-is-a-quorum"], True])
 def test_the_name_of_a_bug_is_a_text(value: object) -> None:
-    with pytest.raises(SettingError, match="bug is a text"):
+    with pytest.raises(SettingError, match="bug must be a string"):
         system(bug=value)
 
 

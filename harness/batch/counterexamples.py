@@ -56,7 +56,7 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
 
 
 class ShrinkQueue:
-    """The findings that await shrinking. Findings listed in `shrunk`, as (system, key), are never queued."""
+    """The findings that await shrinking. The argument `shrunk` lists the (system, key) pairs to skip."""
 
     def __init__(self, batch: Batch, shrunk: Collection[tuple[str, str]]) -> None:
         self._directory = batch.directory
@@ -100,7 +100,7 @@ def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> Sh
 
 
 class _Trials:
-    """Executes the runs that shrink one finding. It stops at the monotonic time `end_s`, or when interrupted."""
+    """Executes the runs that shrink one finding, until the monotonic time `end_s` or an interrupt."""
 
     def __init__(self, order: ShrinkRequest, maker: Attempts, scratch: Path, end_s: float) -> None:
         self._order, self._executor, self._scratch, self._end_s = order, maker, scratch, end_s
@@ -161,7 +161,7 @@ class _Trials:
         if keep:
             retention.discard(Manifest(self._order.batch), self._home)
         with Scratch(self._scratch) as place:
-            # A run's report contains the path of its directory, so the directory cannot be moved afterward.
+            # If the files will be kept, write them to their final path, because the report contains that path.
             directory = self._home if keep else place / "run"
             recording = RecordingPolicy.KEEP if keep else RecordingPolicy.DISCARD
             planned = PlannedRun(

@@ -21,7 +21,7 @@ from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 
 _CODE = re.compile(r".*\.(py|so(\.\d+)*|jar|class|js|rb|lua|sh|sql|go|rs|c|conf|cnf|cfg|ini|properties)")
-"""When a directory is hashed, only executables and files with these names count. This excludes logs and reports,
+"""In a directory, only executables and files with these extensions are hashed. This excludes logs and reports,
 which change while a batch runs."""
 
 
@@ -66,7 +66,7 @@ def _named(scenario: Scenario) -> Iterator[Path]:
         if (file := text.rpartition(":")[0]).endswith(".py"):
             yield Path(file).parent
         for word in {text, *re.split(r"[\s=]+", text)}:
-            path = os.path.expanduser(word)  # noqa: PTH111 - these functions accept any text
+            path = os.path.expanduser(word)  # noqa: PTH111 - pathlib raises errors for some strings
             if os.path.isfile(path) or ("/" in word and word.strip("/") and os.path.isdir(path)):  # noqa: PTH112, PTH113
                 yield Path(path)
 

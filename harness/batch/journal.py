@@ -16,7 +16,7 @@ from harness.verdict import Verdict
 
 
 class Journal:
-    """The journal of a running batch. `before` contains what was recorded before the batch was resumed."""
+    """The journal of a running batch. If the batch was resumed, `before` contains its earlier records."""
 
     def __init__(self, before: Batch, record: BatchRecord, budget: Budget) -> None:
         self._directory, self._record, self._budget = before.directory, record, budget
@@ -39,7 +39,7 @@ class Journal:
         return entry
 
     def add(self, entry: JournalEntry) -> None:
-        """Append a run to the journal. If that raises AckedError, the run remains in `unsaved`."""
+        """Append a run to the journal. If the write fails, add the run to `unsaved` and raise AckedError."""
         self.unsaved.append(entry)
         batch_directory.add_run(self._directory, entry)
         self.unsaved.pop()
@@ -84,7 +84,7 @@ def recover_violation(
 def is_violation(entry: JournalEntry, known: Sequence[KnownFinding]) -> bool:
     """Return whether a run found a violation that is not in `known`, the list of violations the user accepts.
 
-    Finding a bug that was planted to test Acked always counts as a violation.
+    If the system has a planted bug, `known` is ignored.
     """
     return entry.summary.verdict is Verdict.FAILED and (
         entry.expects_violation or state_of([entry], known) is TestCaseState.FAILING

@@ -1,7 +1,7 @@
 """Makes passing runs inconclusive if a known-bad configuration lost no writes in the same fault scenario.
 
 A known-bad configuration is a replication mode that is expected to lose writes in a particular fault scenario. If
-it loses none, the faults were ineffective, and it proves nothing that other modes passed the same scenario.
+that mode loses no writes, the faults were too weak to test the other modes.
 """
 
 from collections.abc import Hashable, Mapping
@@ -21,7 +21,7 @@ def check_known_bad_run(run: JournalEntry) -> JournalEntry:
 def apply_known_bad_results(batch: Batch, groups: Mapping[str, Hashable]) -> Batch:
     """Make passing runs inconclusive if the known-bad configuration in their group never lost a write.
 
-    `groups` maps the name of each test case to its group.
+    `groups` maps each test case's name to its group. A group consists of test cases that differ only in mode.
     """
     known_bad = [
         run for run in batch.runs if run.known_bad_for and run.summary.applies and run.test_case in groups

@@ -19,7 +19,7 @@ from harness.scenario.yaml_document import InvalidValue, YamlNode
 
 _REQUIRED = {
     "finding": "copy the finding's key from the summary of a nightly run",
-    "issue": "give the address or the name of the issue that tracks the finding",
+    "issue": "give the URL or the ID of the issue that tracks the finding",
     "reason": "explain why the finding is acceptable for now",
 }
 _RENAMED = re.compile(r"(phantom|expectations/phantoms)(/|$)")
@@ -29,7 +29,7 @@ class KnownFinding(Struct, frozen=True, kw_only=True):
     """A finding that does not fail a nightly run."""
 
     finding: str
-    """The finding's key. A prefix also matches if it ends at a slash: `a/b` matches the key `a/b/c`."""
+    """The finding's key, or its leading components. For example, `a/b` matches the key `a/b/c`."""
     issue: str
     reason: str
     test_cases: tuple[str, ...] = ("*",)
@@ -82,9 +82,9 @@ def load(path: Path) -> tuple[KnownFinding, ...]:
 def _key(node: YamlNode) -> str:
     if "*" in (key := fields.text(node)):
         raise InvalidValue(
-            f"{node} has a wildcard; allowed: a key, or a prefix of a key that ends at a slash"
+            f"{node} has a wildcard; allowed: a key, or its leading components (a/b matches a/b/c)"
         )
-    if _RENAMED.match(key):  # an obsolete key would never match, and the finding would appear to be fixed
+    if _RENAMED.match(key):
         renamed = key.replace("phantoms", "dirty_reads").replace("phantom", "dirty-read")
         raise InvalidValue(f"{node} is a key of Acked 0.2; write {renamed!r}")
     return key.removesuffix("/")

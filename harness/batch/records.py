@@ -2,7 +2,7 @@
 
 A *finding* is a violation, identified by a *key* that names its root cause. A *known* finding is one that the user
 has chosen to accept. A *nightly plan* is a YAML file that lists the test cases of a nightly run. A *planted bug*
-is a deliberate defect in the system under test, which checks that Acked can detect it.
+is a defect that was added to the system under test to check that Acked detects it.
 """
 
 import math
@@ -39,8 +39,8 @@ class NightlyTestCase(Struct, frozen=True, kw_only=True):
     mode: str
     backend: str
     rotation: int | None = None
-    """Set if the test case belongs to a group whose members take turns on different nights. The value is the
-    number of the group's entry in the nightly plan."""
+    """The number of the plan entry that defines this test case, if that entry sets `rotate`. The test cases of
+    such an entry are spread over several nights."""
 
 
 class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -66,8 +66,7 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     digest: str = ""
     """The hash of a simulation's recording."""
     summary: RunSummary
-    """The run's result. It refers to directories, which may since have been deleted, by paths that are relative
-    to the batch's directory."""
+    """The run's result. Its paths are relative to the batch's directory, and may no longer exist."""
 
 
 class BatchRecord(Struct, frozen=True, kw_only=True):
@@ -126,7 +125,7 @@ class ShrunkScenario(Struct, frozen=True, kw_only=True):
 class Batch(Struct, frozen=True, kw_only=True):
     """The records in a batch's directory. `damaged` describes the files and lines that could not be read.
 
-    `interrupted` and `failure` (the error that stopped the batch) are not stored, so only the runner sets them.
+    The runner sets `interrupted` and `failure` (the error that stopped the batch). Neither is saved to disk.
     """
 
     name: str
@@ -148,7 +147,7 @@ def by_test_case(runs: Iterable[JournalEntry]) -> defaultdict[str, list[JournalE
 
 
 def violations(run: JournalEntry) -> list[RootCause]:
-    """Return the violations of a run. A run that is expected to find a planted bug has none."""
+    """Return the violations of a run, or an empty list if the system has a planted bug."""
     return [] if run.expects_violation else failed_causes(run.summary)
 
 
@@ -162,7 +161,7 @@ def failed_causes(summary: RunSummary) -> list[RootCause]:
 
 
 def loses(run: JournalEntry, key: str) -> bool:
-    """Return whether the violation with this key lost writes. If a loss has no known cause, every key counts."""
+    """Return whether the violation `key` lost writes. A loss without a known cause is attributed to every key."""
     summary = run.summary
     losing = {c.key for c in summary.causes if c.lost_write is not None and c.verdict is not Verdict.PASSED}
     return key in losing if losing else (summary.lost or 0) > (summary.permitted or 0)

@@ -4,8 +4,8 @@ When space is short, runs that passed are deleted first. The next to go are runs
 newer run, then runs with only known (accepted) findings, and finally all others. Within each group, the oldest run
 is deleted first.
 
-Acked lists the files that it creates in a *manifest*. It never deletes a directory that contains other files, that
-is in use, or that the user has copied from its original location.
+Acked never deletes a directory that is in use, that is a copy made by the user, or that contains files that Acked
+did not create. A *manifest* lists the files that Acked created.
 """
 
 import functools
@@ -39,7 +39,7 @@ class KeptRun(Struct, frozen=True, kw_only=True):
     """The run's verdict, or `inconclusive` if the run recorded none."""
     size_bytes: int
     failure: str = ""
-    """The test case and the root causes of the violations. Runs with the same value show the same problem."""
+    """The test case's name and the violations' keys. Runs with the same value show the same problem."""
     only_known: bool = False
     """Whether all of the run's violations are known findings."""
 
@@ -87,7 +87,7 @@ def choose_runs_to_delete(
 
 
 def remove(directory: Path) -> None:
-    """Delete a run's directory, unless it is in use, was copied, or contains files that Acked did not create.
+    """Delete a run's directory, unless it is in use, is a copy, or contains files that Acked did not create.
 
     Raises UsageError if the deletion fails.
     """
@@ -194,7 +194,7 @@ def attempt_directories(batch: Path, name: str) -> Iterator[Path]:
 def discard_attempts(batch: Path, name: str) -> None:
     """Delete the files of a run's first attempt and of its retry."""
     for path in attempt_directories(batch, name):
-        if path.exists() or path.with_name(f"{path.name}.yaml").exists():  # reading the manifest takes time
+        if path.exists() or path.with_name(f"{path.name}.yaml").exists():
             discard(Manifest(batch), path)
 
 
@@ -209,7 +209,7 @@ def discard(batch: Manifest, directory: Path, *, scenario: bool = True) -> None:
         if directory.is_dir() and any(directory.iterdir()):
             if Manifest(directory).original:
                 remove(directory)
-            elif not batch.foreign(directory):  # files from a worker are listed in the batch's manifest
+            elif not batch.foreign(directory):  # the batch's manifest lists the files of simulated runs
                 batch.remove(directory)
         if not any(directory.glob("*")):
             for suffix in ("", ".stdout", ".stderr", *[".yaml"] * scenario):

@@ -1,7 +1,7 @@
 """Retries a run on real machines once if it was inconclusive or ended with an error.
 
-If the retry passes, the run is marked as flaky. Both attempts are kept. So that a retry cannot hide a bug, a run
-is never retried if it found a violation or lost writes without a permitted cause. A fuzzing run is retried only
+If the retry passes, the run is marked as flaky. Both attempts are kept. A run that found a violation or lost
+writes that its mode must keep is never retried, because the retry could hide a bug. A fuzzing run is retried only
 if the host was starved of CPU.
 """
 
@@ -26,7 +26,7 @@ from harness.scenario import assembly
 from harness.verdict import Verdict
 
 BEFORE_NS = 5 * 10**9
-"""CPU starvation that ended up to this long before a problem may still have caused it, by delaying a process."""
+"""CPU starvation counts as a possible cause of any problem that begins within this time after it ends."""
 
 
 class Retries:

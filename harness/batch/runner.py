@@ -28,7 +28,7 @@ from harness.history.record.run_directory import TEST_CASES
 from harness.scenario import assembly
 
 SAVE_EVERY_S = 5.0
-"""How often the progress is saved. If a batch is killed, the time since the last save is not counted."""
+"""The interval at which the progress of a batch is saved."""
 
 
 class Watcher(Protocol):
@@ -125,7 +125,7 @@ class Runner:
                 return
 
     def _resume(self, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next run that is not in the journal. Give the suite the saved results of earlier runs."""
+        """Return the next run to execute. Skip runs that have finished, and pass their results to the suite."""
         left_s, record = self._budget.left_s, self._record
         while (planned := self._suite.next(left_s, busy)) is not None:
             if entry := self._journal.replay(planned):
@@ -156,7 +156,7 @@ class Runner:
             self._simulated_seeds = {*earlier, asyncio.current_task()}
         entry = await self._tries.make(planned, directory)
         if earlier and entry.summary.directory is None and self._findings.new_keys(planned, entry):
-            # If several seeds produce the same finding, let the lowest seed report it first.
+            # Wait for runs with lower seeds, so that a finding is attributed to the lowest seed that shows it.
             await asyncio.wait(earlier)
         if entry.summary.directory is None and self._findings.new_keys(planned, entry):
             kept = replace(planned, recording=RecordingPolicy.KEEP)

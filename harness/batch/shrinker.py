@@ -1,7 +1,7 @@
 """Shrinks a failed run to the fewest faults and operations that still cause the violation.
 
-For a simulated run, the shrinker first turns the client operations into a script with fixed times, so that it can
-drop any operation without moving the others. It simulates each smaller scenario, and keeps it if the violation
+For a simulated run, the shrinker first turns the client operations into a script with fixed times, so that
+dropping one operation does not change when the others start. It keeps each smaller scenario in which the violation
 recurs with the same root cause. Runs on real machines are slow and never repeat exactly, so for those runs the
 shrinker only removes faults and lowers the time limit.
 """
@@ -59,7 +59,7 @@ async def shrink(scenario: Scenario, trials: Trials, tries: int) -> Scenario:
 async def minimize(
     items: Sequence[T], fails: Callable[[tuple[T, ...]], Awaitable[bool]], spend: Callable[[], bool]
 ) -> tuple[T, ...]:
-    """Return a minimal subsequence of `items` for which `fails` is true. It must be true for `items` itself.
+    """Return a minimal subsequence of `items` for which `fails` is true. `fails(items)` must be true.
 
     This is Zeller and Hildebrandt's delta debugging. It calls `spend` before each attempt, and stops early if
     `spend` returns False.
@@ -159,8 +159,8 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
     """Return two variants of a scenario that replay the recorded client operations, or () if no client started.
 
     In the first variant, each fault names the nodes that it hit in the recording, so that removing one fault does
-    not change the targets of the others. Acked then no longer asks the nodes for their roles, which can change the
-    course of the run. The second variant is a fallback for that case, and leaves the faults unchanged.
+    not change the targets of the others. That change can prevent the violation from recurring, so the second
+    variant leaves the faults unchanged.
     """
     state = run_state.read(recording)
     if state is None or state.started_ns is None or state.stopped_ns is None:

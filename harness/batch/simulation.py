@@ -34,7 +34,7 @@ LENGTH_BYTES = 8
 
 
 class SimulationRequest(Struct, frozen=True, kw_only=True):
-    """A run to simulate within `limit_s` of real time. `twice` repeats it to check that it is deterministic."""
+    """A run to simulate within `limit_s` of real time. With `twice`, the run is repeated to check determinism."""
 
     scenario: Scenario
     limit_s: float
@@ -69,7 +69,7 @@ def simulate(request: SimulationRequest) -> SimulationReply:
 
 
 def simulate_or_exit(request: SimulationRequest) -> SimulationReply:
-    """Simulate a run on a remote worker. The worker exits if the run hangs, because Acked cannot kill it."""
+    """Simulate a run on a remote worker. Acked cannot kill such a worker, so the worker exits if the run hangs."""
     faulthandler.dump_traceback_later(request.limit_s, exit=True)
     try:
         return simulate(request)
@@ -122,7 +122,7 @@ def serve() -> None:
     """Answer the requests on standard input until it ends."""
     requests = sys.stdin.buffer
     with os.fdopen(os.dup(1), "wb") as replies:
-        os.dup2(2, 1)  # keep anything that a plugin prints out of the replies
+        os.dup2(2, 1)  # prevent a plugin's output from corrupting the replies
         while size := int.from_bytes(requests.read(LENGTH_BYTES)):
             replies.write(frame(simulate(msgspec.json.decode(requests.read(size), type=SimulationRequest))))
             replies.flush()

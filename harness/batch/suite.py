@@ -58,8 +58,8 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     purpose: Purpose = Purpose.TEST
     recording: RecordingPolicy = RecordingPolicy.KEEP
     subject: str | None = ""
-    """The name of the system to which the run's findings are attributed. An empty string selects the scenario's
-    system. None means that the findings are not shrunk."""
+    """The system name under which the run's findings are shrunk. If it is empty, the scenario's system is used.
+    If it is None, the findings are not shrunk."""
     due: bool = True
     """If true, the run takes priority over shrinking when time is short."""
     limit_s: float | None = None
@@ -152,7 +152,7 @@ def _unrepeatable(made: Sequence[JournalEntry]) -> Iterable[str]:
             digests.setdefault((run.test_case, run.summary.seed), set()).add(run.digest)
     for (test_case, seed), seen in digests.items():
         if len(seen) > 1:
-            yield f"seed {seed} of {test_case} gave different simulations, which is a defect of the harness"
+            yield f"seed {seed} of {test_case} gave different simulations, which is a bug in Acked"
 
 
 class Budget:
@@ -179,9 +179,9 @@ class Budget:
     def slice_s(self, findings: int, *, jobs: int, run_is_due: bool, more_runs: bool) -> float:
         """Return the time allowed for shrinking the next of `findings` queued findings, or 0 if it must wait.
 
-        `run_is_due` means that a run with priority is waiting. Shrinking is then postponed until only its share
-        of the budget remains. `more_runs` means that some runs have not finished, so time is reserved in case they
-        produce another finding.
+        If a run with priority is waiting (`run_is_due`), shrinking waits until the remaining time is no more than
+        the time allowed for shrinking. If some runs have not finished (`more_runs`), time is reserved for one more
+        finding.
         """
         left_s = self.left_s
         allowed_s = min(left_s, self._share_s - self.shrinking_s)

@@ -141,7 +141,7 @@ class DaskWorkers:
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """A command with its output files. It is asked to stop after `limit_s`, and is killed `grace_s` later."""
+    """A command and its output files. The command gets SIGTERM after `limit_s`, and SIGKILL `grace_s` later."""
 
     argv: tuple[str, ...]
     stdout: Path
@@ -170,7 +170,7 @@ async def run(job: Job, interrupts: Interrupts) -> JobResult:
         timed_out = stopped and not interrupts.stop.is_set()
         if stopped:
             with contextlib.suppress(ProcessLookupError):
-                # Use SIGTERM, because SIGINT is ignored if a shell started Acked in the background.
+                # Use SIGTERM, because the children of a shell's background job ignore SIGINT.
                 process.terminate()
             await _wait(process, interrupts.abort, max(job.grace_s, end_s - time.monotonic()))
             _kill_group(process)  # the job may have left child processes behind

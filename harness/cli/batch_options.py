@@ -144,13 +144,13 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @click.option(
             "--resume",
             type=options.DIRECTORY,
-            help="Save runs in this directory, resuming any earlier batch.",
+            help="Save runs in this directory. If it contains a batch, resume that batch.",
         )
         @click.option(
             "--max-size",
             type=size_bytes,
             metavar="SIZE",
-            help="Delete old runs to keep the total below SIZE, such as 2G.",
+            help="Delete old runs to keep their total size below SIZE, such as 2G.",
         )
         @click.option("--allow-skipped", is_flag=True, help="Leave skipped test cases out of the verdict.")
         @options.fail_on

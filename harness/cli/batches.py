@@ -102,7 +102,7 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
     """Raise an AckedError unless the scenarios can run here. With `--scheduler`, return the Dask workers."""
     backends = dict.fromkeys(each.backend for each in scenarios)
     if chosen.hosts and not any(map(assembly.runs_on_hosts, backends)):
-        raise UsageError("none of these backends runs on hosts; leave out --nodes-file and --node")
+        raise UsageError("none of these backends uses remote hosts; leave out --nodes-file and --node")
     if chosen.scheduler and not all(map(assembly.is_simulator, backends)):
         raise UsageError("--scheduler: Dask runs only simulations; choose another --backend")
     workers.require_setpriv()
@@ -152,7 +152,7 @@ def _count_jobs(backends: Collection[str], chosen: BatchOptions, usual: int) -> 
     if not backends or not all(map(assembly.is_exclusive, backends)):
         return chosen.jobs or usual
     if chosen.jobs and chosen.jobs > 1:
-        raise UsageError(f"--jobs {chosen.jobs}: these machines allow only one run at a time")
+        raise UsageError(f"--jobs {chosen.jobs}: the selected backends allow only one run at a time")
     return 1
 
 
@@ -196,7 +196,7 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
 
 
 def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
-    """Print the result. If the output is not a terminal, print less, because each run was already logged."""
+    """Print the result. The output is shortened if it does not go to a terminal."""
     directory = Path(result.directory)
     sections = list(batch_text.sections(result, directory))
     if display.is_terminal:

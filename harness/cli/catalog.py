@@ -80,7 +80,7 @@ class CatalogEntry(Struct, frozen=True, kw_only=True):
 
 
 _Draft = tuple[CatalogEntry, Subject | None]
-"""A pair of an entry whose `backends` field is still empty, and what the entry requires of a backend (or None)."""
+"""An entry and its backend requirements, if any. `_complete` uses them to fill in the entry's `backends`."""
 
 
 def _complete(drafts: Sequence[_Draft]) -> list[CatalogEntry]:
@@ -128,7 +128,7 @@ def _describe_plugin(group: str, name: str) -> _Draft:
 
 
 def _survey(make: Callable[[OptionSurvey], T]) -> tuple[T | None, list[OptionField]]:
-    """Build a plugin with default options. Return it and its options. It is None if an option has no default."""
+    """Return a plugin built with default options (or None if an option is required), and a list of its options."""
     survey, made = OptionSurvey(), None
     try:
         made = make(survey)

@@ -28,7 +28,7 @@ _GROUPS = {
 """The commands, as `acked --help` shows them. Each is a module of `harness.cli.commands`."""
 
 _BAD_PATH = (errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG)
-"""Errors that indicate an unusable path. They are handled centrally, because even `Path.exists` can raise them."""
+"""Errors that are reported as usage errors, because they indicate an unusable path."""
 
 _BISECT: dict[int, int] = {ExitCode.INCONCLUSIVE: 125, ExitCode.ERROR: 128, ExitCode.USAGE: 128}
 """Exit codes for `git bisect run`, which skips the commit on 125, and aborts on 128 or more."""
@@ -66,7 +66,7 @@ def _read_summary(command: str) -> str:
 )
 @click.version_option(package_name="acked", message="%(prog)s %(version)s")
 def cli() -> None:
-    """Check whether every write that a replicated system acknowledged was still there after the crash.
+    """Inject faults into a replicated system, and check that no acknowledged write is lost.
 
     Exit codes: 0 passed, 1 failed, 2 inconclusive, 3 harness error, 64 usage, 130 interrupted.
     """
@@ -107,7 +107,7 @@ def main(args: Sequence[str], command: click.Command = cli) -> int:
             click.echo(f"acked: {message}", err=True)
             return _fail(args, ExitCode.ERROR, message)
         traceback.print_exc()
-        click.echo("acked: this is a defect of the harness, please report it with the lines above", err=True)
+        click.echo("acked: this is a bug in Acked; please report it with the traceback above", err=True)
         return _fail(args, ExitCode.ERROR, _masked(args, f"{type(error).__name__}: {error}"))
 
 

@@ -272,7 +272,7 @@ def test_a_run_refuses_a_directory_that_is_not_empty(acked: Acked, tmp_path: Pat
     [
         (MissingError("user namespaces are off: sysctl …"), 3, "acked: user namespaces are off: sysctl …\n"),
         (HarnessError("lost count"), 3, "acked: lost count\n"),
-        (RuntimeError("boom"), 3, "acked: this is a defect of the harness, please report it"),
+        (RuntimeError("boom"), 3, "acked: this is a bug in Acked; please report it"),
         (KeyboardInterrupt(), 130, "acked: interrupted\n"),
     ],
 )

@@ -49,7 +49,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             ["verify", "x.yaml", "--backend", "sim", "--backend", "ssh"],
             "backend: ssh runs on hosts; name them",
         ),
-        (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends runs on hosts"),
+        (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends uses remote hosts"),
         (["cluster", "clean"], "no hosts are named: use --nodes-file"),
         (["cluster", "clean", "--backend", "local", "--node", "a"], "leaves nothing on hosts"),
     ],

@@ -4,18 +4,18 @@ Node events are the nodes' own reports of stored entries, truncations and electi
 which losses it permits, and whether replicas must keep a copy in memory or on disk (the *guaranteed medium*). An
 election *drops* a write if the winner's log lacks it. The first of these rules that matches decides:
 
-1. If a node reused an epoch number, the order of later epochs is unknown, and the loss is unproved.
+1. If a node reused an epoch number (Raft's term), the order of later epochs is unknown, and the loss is unproved.
 2. If a later entry of the same epoch survived, the log has a hole, which is forbidden.
-3. If no election dropped the write, the loss is permitted only if disks were destroyed.
+3. If no election dropped the write, the loss is permitted only if the disks that held it were destroyed.
 4. If the winner or a voter had the write on the guaranteed medium, the election chose the wrong log, which is
    forbidden. If an operator compared logs to choose a node, the compared nodes count as voters.
 5. If the write was acknowledged with too few copies, the loss is forbidden whatever happened later.
 6. Otherwise, `apply_clauses` looks for a clause of the contract that covers what happened to the copies.
 
-A node that truncated the write from its log still counts as having it, unless an earlier election was permitted to
-drop the write. A primary with too few replicas may mark an acknowledgement as *degraded*, which guarantees only
-the copies that existed at the time. The write gets the full guarantee once a later entry of the same log is
-acknowledged normally.
+A node that truncated the write is treated as still having it, unless the node was following an election that was
+permitted to drop the write. A primary with too few replicas may mark an acknowledgement as *degraded*, which
+guarantees only the copies that existed at the time. The write gets the full guarantee once a later entry of the
+same log is acknowledged normally.
 """
 
 from collections.abc import Collection, Sequence
@@ -178,7 +178,7 @@ class NodeEventClassifier:
         return first if first in earlier else followed
 
     def _guaranteed_ns(self, write: LedgerRow) -> int:
-        """Return the time until which new copies count as guaranteed. Only a degraded write has such a limit."""
+        """Return the value of `DroppedWrite.guaranteed_ns` for a write."""
         if not (write.degraded and self._facts.contract.copies.degrades) or self._gained_full_guarantee(
             write
         ):
@@ -230,11 +230,11 @@ class DroppedWrite(Struct, frozen=True, kw_only=True):
     gone: tuple[Copy, ...]
     """The copies on the guaranteed medium that a fault had destroyed."""
     guaranteed_ns: int
-    """Only copies made by this time count as guaranteed. It is FOREVER unless the write was degraded."""
+    """The guarantee covers only copies made by this time. It is FOREVER unless the write was degraded."""
     short: bool
     """Whether the write was acknowledged with too few copies."""
     precedent: Classification | None
-    """The classification at an earlier election, if that election made nodes truncate the write."""
+    """The result of classifying the loss for an earlier election that made nodes truncate the write."""
     nodes_with_faked_flushes: frozenset[str]
     """The nodes whose disks faked the flush and then lost power."""
     compared: frozenset[str]
@@ -327,15 +327,15 @@ def _after_a_failover(dropped: DroppedWrite) -> Classification:
 
 def _describe_voters(dropped: DroppedWrite) -> str:
     heard = dropped.compared or dropped.election.heard
-    return f"the election for epoch {dropped.election.epoch} compared {names(heard)}, and none held the write"
+    return f"the election for epoch {dropped.election.epoch} found the write on none of {names(heard)}"
 
 
 def _without_holders(dropped: DroppedWrite) -> Classification:
     """Apply the clauses of the modes that guarantee copies on several nodes.
 
-    Every copy that no fault destroyed must survive, whether or not its node took part in the election. There are
-    two exceptions: the contract may let an election proceed without the former primary, and an election cannot
-    find a write that a voter's disk only pretended to flush.
+    The write must survive if any node still has a copy, even a node that did not vote. There are two exceptions:
+    the contract may let an election proceed without the former primary, and an election cannot find a write that
+    a voter's disk only pretended to flush.
     """
     expected, gone = dropped.guaranteed(dropped.expected), dropped.guaranteed(dropped.gone)
     if misled := dropped.nodes_with_faked_flushes & dropped.heard:
@@ -354,7 +354,7 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
         unfenced = late and missed & dropped.heard  # A voter accepted the write after it had voted.
         return forbidden(
             ViolationKind.STALE_PRIMARY if unfenced else ViolationKind.HOLDER_UNHEARD,
-            f"{names(missed)} still held the write, and {dropped.election.node} was elected without it",
+            f"{names(missed)} still held the write, but {dropped.election.node} lacked it and was elected",
             missed - dropped.heard or missed,
         )
     if dropped.precedent is not None:
@@ -368,7 +368,7 @@ def _without_holders(dropped: DroppedWrite) -> Classification:
     unflushed = {copy.node for copy in gone if copy.disk_ns is None}
     reason = f"{names(unflushed)} lost power before reporting a flush"
     if wiped := {copy.node for copy in gone} - unflushed:
-        reason += f", faults destroyed or damaged the disks of {names(wiped)}"
+        reason += f", and faults destroyed or damaged the disks of {names(wiped)}"
     return permitted(Permit.UNFLUSHED_COPIES_LOST, reason)
 
 

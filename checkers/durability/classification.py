@@ -11,7 +11,7 @@ from harness.api import Elected, Permit
 
 
 class LossStatus(enum.StrEnum):
-    """Whether the system's contract (its declared guarantees) permits a loss, from most to least severe."""
+    """Whether the system's guarantees permit a loss. The most severe status is listed first."""
 
     FORBIDDEN = "forbidden"
     UNPROVED = "unproved"

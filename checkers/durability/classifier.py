@@ -1,9 +1,8 @@
 """Decides for each lost write whether the system's contract (its declared guarantees) permits the loss.
 
 The decision uses the nodes' own reports of their logs (`by_node_events`) where possible, and otherwise only what
-is visible from outside (`black_box`). Both methods treat a planned switchover like a failover, which may lose
-writes if replication is asynchronous. A switchover can avoid that loss by waiting for the new primary to catch up,
-so the contract has a separate rule for switchovers. `reclassify` applies that rule afterwards.
+is visible from outside (`black_box`). Both methods treat a planned switchover like a failover. A contract may
+permit a loss in only one of these two cases, so `reclassify` then applies the contract's rule for switchovers.
 """
 
 from collections import defaultdict
@@ -47,7 +46,7 @@ class LostElement(Struct, frozen=True):
 class LossClassifier:
     """Classifies the writes that are missing from the final state.
 
-    A custom fault may not declare its effects (such as destroying a disk). A loss is then forbidden only if it
+    If a custom fault does not declare its effects (such as destroying a disk), a loss is forbidden only if it
     would be forbidden whatever the fault did.
     """
 
@@ -124,8 +123,8 @@ class LossClassifier:
         )
         found = rules(loss)
         if found.status is LossStatus.PERMITTED and loss.node and not facts.contract.reads.stale_reads:
-            # If a read from the primary lacked the write before the permitted cause, the write may have been lost
-            # earlier. That read may also have been stale, so the loss is only unproved.
+            # A read from the primary may have lacked the write before the fault that permits the loss. Either the
+            # write was already lost or the read was stale, and the evidence does not show which.
             at_ns = loss.lacked_ns(loss.node, loss.existed_ns) or FOREVER
             earlier = rules(BlackBoxLoss(facts, trace, at_ns)) if at_ns < loss.successor_ns else found
             if earlier.status is LossStatus.FORBIDDEN:
@@ -135,7 +134,7 @@ class LossClassifier:
         kept = found.status is LossStatus.PERMITTED and loss.at_final_cut()
         if kept and (loss.horizon_ns < kept.call_ns or rules(kept).status is not LossStatus.PERMITTED):
             found = unproved(
-                f"{kept.node} had the write until the final power cut, which must not lose writes"
+                f"{kept.node} had the write until the power cut that ended the run, which must not lose writes"
             )
         if found.status is LossStatus.FORBIDDEN and (
             nodes_with_faked_flushes := facts.nodes_with_faked_flushes(since_ns=loss.call_ns)
@@ -154,8 +153,8 @@ class LossClassifier:
     def _allow_for_forced_promotion(self, found: Classification, trace: WriteTrace) -> Classification:
         """Change a forbidden loss to unproved if the write was made after a forced promotion and was degraded.
 
-        A degraded write is acknowledged with fewer copies than usual. A forced promotion bypasses the voters, so
-        they may not know that such writes exist.
+        A degraded write has fewer copies than usual. An election can allow for that only if the voters know that
+        the primary was degraded, and they may not know this if it was promoted without a vote.
         """
         forced = self._facts.contract.fenced and self._facts.forced_ns <= trace.existed_ns
         if (

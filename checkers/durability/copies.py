@@ -3,20 +3,20 @@
 Too few copies are a violation even if nothing crashes. The evidence is the faults and the node events, which are
 the nodes' own reports of what they stored. The rules are:
 
-- A copy counts if its node reported it before the acknowledgement, even if a fault destroyed it in between.
-- A copy that was not reported did not exist, unless events may be missing. A process emits its events in order and
-  before it acts, so none are missing if a later event from the same process was received.
+- A copy counts if its node reported it before the acknowledgement, even if a fault then destroyed the copy.
+- A copy that was not reported did not exist, unless events may be missing. A process emits its events in order,
+  so they are complete if one that it emitted after the acknowledgement was received.
 - A node had no copy if it was down, paused or isolated from the write's invocation until its acknowledgement.
 - A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports.
 - Otherwise the copy is unknown. If the guarantee depends on unknown copies, the result is inconclusive.
-- A disk that fakes its flushes counts as having every write, because the node is not to blame for that fault.
+- While a disk fakes its flushes, it is assumed to store every write, so that the node is not blamed for the fault.
 - Some systems may *degrade*, that is, continue with fewer copies. An acknowledgement marked as degraded guarantees
   copies on the primary's disk and on the replicas that were in sync at some moment during the write.
-- If the system degrades without telling clients, only the primary's copy is guaranteed after the first fault.
-  Stalls and partitions that are much shorter than the system's timeouts are ignored for this rule.
+- If the system degrades without telling clients, any fault may have made it degrade. Only the primary's copy is
+  then guaranteed. This rule ignores stalls and partitions that are much shorter than the system's timeouts.
 
-Without node events, this checker can prove that there were too few copies, but never that there were enough. In
-that case, a replica's copy also counts as missing if a partition kept the replica from confirming it.
+Without node events, this checker can prove only that there were too few copies, and a replica's copy also counts
+as missing if a partition kept the replica from confirming it.
 """
 
 from collections.abc import Iterator

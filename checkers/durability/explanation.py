@@ -2,7 +2,7 @@
 
 `loss_explanation` lists everything that happened to one write: which node acknowledged it, which nodes had copies,
 and what destroyed them. `loss_diagnosis` summarizes a group of lost writes in one sentence and a short timeline.
-Copies and elections appear only if the system emits node events, which are the nodes' own reports about them.
+Copies and elections appear only if the nodes report them in *node events*.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -113,10 +113,10 @@ def _certain_ns(facts: RunFacts, lost: LostElement) -> int | None:
 def _explained_by(
     found: Classification, ids: Sequence[int], *, reports: bool
 ) -> tuple[tuple[str, ...], Sequence[Sequence[int]]]:
-    """Return the kinds of finding that could explain the lost writes `ids`, and those ids in groups.
+    """Return the kinds of finding that could explain the lost writes `ids`, and a division of `ids` into groups.
 
     A finding explains the losses only if it involves a write from every group. Usually each write is its own
-    group. Writes that were logged but never applied share one group, because other checkers may see only some.
+    group. Writes that were logged but never applied form one group, so a finding about any of them is enough.
     """
     logs = ("retention", "truncation", "durability/unique-epochs")
     if found.status is not LossStatus.FORBIDDEN:
@@ -142,7 +142,7 @@ def _faults(facts: RunFacts, lost: LostElement) -> list[Injection]:
     faults = [by_id[id_] for id_ in dict.fromkeys((*lost.classification.injections, *active))]
     if lost.classification.copies:
         return faults[:FAULTS]
-    # The time of the loss is unknown, so show the earliest faults and the next promotion.
+    # Show the earliest faults, and the first promotion after the acknowledgement.
     faults = sorted(faults, key=lambda each: each.from_ns)[:FAULTS]
     promotions = [each for each in facts.promotions if each.injection_proven and each.from_ns > acked_ns]
     return faults + [each for each in promotions[:1] if each not in faults]
@@ -252,7 +252,7 @@ def _explain_without_election(
         elif faults and faults[0] not in later and not (last or handovers):
             sentence += f", during {fault_name(faults[0])}"
         if not (last or successor):
-            # Prefer a kill, which discards data that the process has not yet written.
+            # A kill is the most likely cause, because it discards the process's buffers.
             last = min(later, key=lambda each: not each.has_effect(Effect.KILLED), default=None)
         after = f"after {fault_name(last)} at {at(last.from_ns)}, " if last else ""
         sentence += f"; {after}{_describe_aftermath(facts, (*later, *handovers), successor)}."

@@ -4,8 +4,8 @@
 no client wrote, and writes that were duplicated, partly applied or reordered.
 
 `Integrity` evaluates the output of the system's own tool, such as SQLite's `integrity_check`. Damaged files are a
-violation even if every read was correct. They are inconclusive if a fault may have damaged a disk, because
-replication can spread that damage to any node.
+violation even if every read was correct. If a fault may have damaged the disk of any node, the result is
+inconclusive instead, because replication can spread the damage.
 """
 
 from collections import Counter
@@ -45,7 +45,7 @@ EXPLANATIONS = 10
 
 
 class _Damage(Struct, frozen=True):
-    """A corrupt value of `key`, described by `what`. `read` is the read that showed it (None: the final read)."""
+    """A corrupt value of `key`, described by `what`. `read` is None if the final read showed the value."""
 
     finding: Finding
     key: str
@@ -167,7 +167,7 @@ def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:
 def _missed(
     reads: Mapping[str, Operation], present: Sequence[LedgerRow], missing: Sequence[LedgerRow]
 ) -> bool:
-    """Return whether one of the `missing` writes was absent at a time when a `present` write was visible."""
+    """Return whether a read lacked a `missing` write when a `present` write was already visible."""
     return any(
         reads[gone.key] is reads[seen.key] or reads[gone.key].call_ns >= (reads[seen.key].return_ns or 0)
         for gone in missing

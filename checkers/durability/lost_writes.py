@@ -83,7 +83,7 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
             lost = facts.lost_its_disk(before, after)
-            why = f"{names(after.heard)} elected it" if lost else "no fault destroyed its disk in between"
+            why = f"{names(after.heard)} voted for the node" if lost else "no fault destroyed the node's disk"
             title = f"{after.node} began epoch {after.epoch} {twice}"
             kind = "forgotten-with-the-disk" if lost else "forgotten"
             when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
@@ -147,7 +147,7 @@ def _summary(run: RecordedRun, statistics: dict[str, Any]) -> str:
     if not looked_for:
         return f"{summary}, not checked for loss" + ("; no recovery is expected" if run.left_down else "")
     if looked_for < acknowledged:
-        summary += f", {looked_for} of them looked for"
+        summary += f", {looked_for} of them checked"
     summary += f", {statistics['lost']} lost"
     if statistics["lost"]:
         summary += ": " + ", ".join(
@@ -193,12 +193,12 @@ class LossTotals:
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        """Maps an injection's id to the earliest and latest acknowledgement among the writes lost to it."""
+        """For each injection, the first and last acknowledgement time of the writes whose loss it caused."""
         for loss in losses:
             self._add(loss)
 
     def counts(self) -> dict[str, int]:
-        """Count lost operations by status. An operation with several lost values has their most severe status."""
+        """Count lost operations by status. Each operation counts once, under its most severe status."""
         counts, counted = {}, np.zeros(0, np.int64)
         for status in LossStatus:
             ids = np.concatenate((counted, *(group.ids for group in self._with(status))))

@@ -2,18 +2,18 @@
 
 `Retention` checks that a restarted node still has every entry that it reported as durable. A missing entry is a
 violation even if other copies prevented a loss in this run. Entries may be missing only if the node truncated
-them, or if its disk was replaced, was damaged, or faked its flushes. A single flipped bit does not permit missing
-entries, because the node should detect it and refuse to start. The exception is a flipped bit combined with a
+them, or if its disk was replaced, was damaged, or faked its flushes. A single flipped bit does not count as such
+damage, because the node should detect it and refuse to start. The exception is a flipped bit combined with a
 power failure, which the node may mistake for a torn write at the end of its log.
 
-A node may reject its disk as corrupt only if a fault damaged the disk. Any other rejection is a violation, but
-the result is inconclusive if something outside the test may have damaged the disk. That is possible on a real
-machine if other programs can write to the disk, or if the node's process exited unexpectedly.
+A node may reject its disk as corrupt only if a fault damaged the disk. If something outside the test may have
+damaged the disk, a rejection makes the result inconclusive. That is possible on a real machine if other programs
+can write to the disk, or if the node's process exited unexpectedly.
 
 `Truncation` checks that a rejoining node truncates only entries that its new primary lacks. A wrong truncation
 rarely loses a write, because the node soon fetches the entry again. It is still a violation, because a crash of
 the primary at that moment could lose the write. Each truncation is compared with the log that the primary had at
-its election. The final state is unsuitable for this, because a later failover can restore a truncated entry.
+its election.
 
 Both checkers rely on the events that nodes report. Installing a snapshot counts as truncating the entries that the
 snapshot lacks. Compaction, a new disk and a power failure do not count as truncations.
@@ -136,7 +136,7 @@ class _DurableLog:
         kind = DISK_ERROR if self._faults_with(event.at_ns, (Effect.DISK_FAILED,)) else ""
         diagnosis = Diagnosis(
             clause="readable-disk",
-            title=f"{self._node} refused its disk, though no fault had damaged it",
+            title=f"{self._node} rejected its disk, though no fault had damaged it",
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
             follows=(f"copies/ack/{kind}",) if kind else (),
         )
@@ -148,7 +148,7 @@ class _DurableLog:
             title=diagnosis.title,
             lines=(f"{at(event.at_ns)}: {event.reason}",),
             diagnosis=self._with_explanation(
-                diagnosis, event.at_ns, f"refuses its disk: {event.reason}", kind
+                diagnosis, event.at_ns, f"rejects its disk: {event.reason}", kind
             ),
         )
 
@@ -296,7 +296,7 @@ def _describe_truncation(truncation: Truncated) -> str:
 
 
 def _reach(lineage: Lineage, truncation: Truncated) -> int | None:
-    """Return the last offset that the new primary's log has from the truncated entries' epoch, if it is known."""
+    """Return the last offset of `truncation.epoch` in the new primary's log, or None if it is unknown."""
     ambiguous = min((lineage.reliable_below, *(first.epoch for first, _ in lineage.rivals)))
     if (
         truncation.follows is None

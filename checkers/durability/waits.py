@@ -1,4 +1,4 @@
-"""Measures which copies the system waits for before it acknowledges a write.
+"""Measures which copies of a write the system waits for before it acknowledges the write.
 
 This checker never reports a violation. It analyzes the *probe*, a run in which `acked verify` repeatedly *stalls*
 a set of nodes, by blocking either their flushes or their network links. For each set, it concludes as follows:
@@ -39,7 +39,7 @@ SLOWER = 3
 """A write counts as blocked if a stall delays it by at least this many times the median latency."""
 
 STALLS = 2
-"""The number of stalls that must block writes. A single delay could be a coincidental freeze of the host."""
+"""A measurement needs this many stalls that block writes, because a single delay could be a coincidence."""
 
 
 class Waits(Checker):
@@ -71,7 +71,7 @@ class _StalledSet(Struct, frozen=True, kw_only=True):
     """The number of writes that were both invoked and acknowledged during a stall."""
     waits: bool
     short: bool
-    """Whether one of those writes had too few copies."""
+    """Whether a write counted in `passed` had too few copies."""
     ignored: bool
     """Whether a write acknowledged during a stall was ignored, because a failover or a timeout may explain it."""
 
@@ -221,7 +221,7 @@ def _with_measurement(
 def _compare_with_guarantee(
     found: MeasuredCopy, unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
 ) -> MeasuredCopy:
-    """Set the state of a measurement. It is "broken" only if a write provably lacked this type of copy."""
+    """Set the state of a measurement, which is "broken" if a write provably lacked a guaranteed copy."""
     fewer = found.measured is not None and found.measured < found.guaranteed
     spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.guaranteed
     for stalled in reversed(sets):

@@ -64,7 +64,7 @@ class AnomalousReads:
         self.last_shown: dict[Element, dict[str, int]] = {}
         """For each `absent` element and each node, when the last read that showed the element was invoked."""
         self.reads: dict[tuple[str, str], list[ReadSummary]] = defaultdict(list)
-        """The reads that a primary may have answered, by node and key. Only keys that lack a write appear."""
+        """The reads that a primary may have answered, by node and key, for keys with a write that is missing."""
         self.any_shown = False
         """Whether any read returned an element while the workload was still running."""
         self.saw_absent = array("q")
@@ -140,9 +140,9 @@ def _record_first_read(
 class _Order:
     """Finds reads of lists that certainly contradict the final list.
 
-    Two acknowledged appends that survive must keep their order. However, a client may retry an append on a new
-    primary, where it can get a different position in the list. If the primary may have changed, the order is
-    therefore checked only if the system never lets clients read a write that a failover could lose.
+    If a failover loses an append and the client retries it, the append can get a different position in the list.
+    A read that showed the old position is not a violation. After a possible failover, the order is therefore
+    checked only if clients can never read a write that a failover could lose.
     """
 
     def __init__(self, facts: RunFacts) -> None:

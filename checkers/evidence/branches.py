@@ -47,8 +47,8 @@ def lost_branches(run: RecordedRun) -> LostBranches:
 def _entry_dropped(facts: RunFacts, operation: Operation) -> bool:
     """Return whether an operation's result may come from a log entry that the final primary lacks.
 
-    A write's value can survive although its entry was discarded, if the client retried it on the new primary.
-    A `get` has no log entry, so it belongs to the surviving branch if it read a prefix of the key's final list.
+    The entry may be missing even if the value survived, because the client may have retried the write.
+    A `get` that returned a prefix of the key's final list is assumed to depend only on surviving entries.
     """
     if operation.epoch is None or not facts.run.reports:
         return False

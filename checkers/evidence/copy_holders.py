@@ -3,8 +3,6 @@
 When a write is acknowledged, each node's copy is on disk, in memory, absent or unknown. This is inferred from
 the injected faults and from the node events, which are the nodes' own reports of what they stored. A *degraded*
 acknowledgement is one that a primary sent while it was running with fewer copies than usual.
-
-A write can travel over any path of open links, including a path through a witness node, but not through a client.
 """
 
 from bisect import bisect_right
@@ -76,8 +74,8 @@ class Reachability:
     def reached(self, origin: str, since_ns: int, until_ns: int) -> Nodes:
         """Return the nodes that a write sent to `origin` at `since_ns` may have reached by `until_ns`.
 
-        The result may include extra nodes but never omits one, which avoids false reports of missing copies. A
-        link counts as open if it was open at any moment, and a node counts as up if it was up at any moment.
+        The result may include nodes that the write did not reach. A link counts as open if it was open at any
+        moment, and a node counts as up if it was up at any moment. Any node can relay a write, but clients cannot.
         """
         return self._between(origin, self._index(since_ns), self._index(until_ns))
 
@@ -178,7 +176,7 @@ class Holders(Struct, frozen=True, kw_only=True):
 
 
 class Copies(Struct, frozen=True, kw_only=True):
-    """The copies of all acknowledged writes. Each array has an item for each row of the table of all writes."""
+    """The copies of all acknowledged writes. Each array has an item for each row of `RunFacts.ledger`."""
 
     traced: Mask
     """The acknowledged rows whose reply gave an epoch and an offset."""
@@ -257,7 +255,7 @@ def holder_sets(
 def _possible_origins(facts: RunFacts, node: str | None, call_ns: int, until_ns: int) -> Sequence[str]:
     """Return the nodes that may have received a write first.
 
-    If `node` was promoted during the write, it may have replicated the write from any former primary.
+    If `node` was promoted during the write, a former primary may have received the write and sent it to `node`.
     """
     promotions = facts.run.derived(Terms).promotions
     inherited = any(
@@ -270,7 +268,7 @@ def _reached(facts: RunFacts, rows: Ints) -> tuple[Ints, list[Nodes]]:
     """Return the nodes that each write could reach before its reply, as indexes into a list of node sets.
 
     If the system has no node events, a node counts only if it could also reply to the primary. If several nodes
-    may have received the write first, assume the one from which the write could get the most useful copies.
+    may have received the write first, assume the one whose reachable nodes come closest to the guarantee.
     """
     ledger, reach = facts.ledger, facts.run.derived(Reachability)
     changes_ns = sorted({*reach.changes_ns, *facts.run.derived(Terms).changes_ns})
@@ -347,7 +345,7 @@ def _primaries(facts: RunFacts, rows: Ints) -> tuple[Ints, tuple[str | None, ...
 
 
 def _only_primary(facts: RunFacts) -> str | None:
-    """Return the only node ever sampled as primary. Return None in quorum mode, where any node may answer."""
+    """Return the only node ever seen as primary. Return None in quorum mode, where any node may answer."""
     leaders = {each.node for each in facts.run.statuses if each.role is Role.PRIMARY}
     return leaders.pop() if len(leaders) == 1 and facts.contract.mode is not Mode.QUORUM else None
 

@@ -79,7 +79,7 @@ def test_a_copy_on_a_node_that_the_election_did_not_hear_must_still_survive():
     lie_and_lose_power(script, "n1")
     found, explanation = status(script)
     assert found == "forbidden"
-    assert "n2 still held the write, and n3 was elected without it" in explanation
+    assert "n2 still held the write, but n3 lacked it and was elected" in explanation
 
 
 def test_the_explanation_omits_a_lying_disk_that_never_held_the_write():

@@ -86,10 +86,10 @@ BEGAN_TWICE = "n2 began epoch 1102 twice"
 @pytest.mark.parametrize(
     ("fault", "heard", "why"),
     [
-        ("kill", ("n2",), "no fault destroyed its disk in between"),
-        ("power-cut", ("n2",), "no fault destroyed its disk in between"),
-        ("disk-loss", ("n1", "n2"), "n1, n2 elected it"),
-        ("bit-rot", ("n1", "n2"), "n1, n2 elected it"),
+        ("kill", ("n2",), "no fault destroyed the node's disk"),
+        ("power-cut", ("n2",), "no fault destroyed the node's disk"),
+        ("disk-loss", ("n1", "n2"), "n1, n2 voted for the node"),
+        ("bit-rot", ("n1", "n2"), "n1, n2 voted for the node"),
         ("disk-loss", ("n2",), None),
         ("bit-rot", ("n2",), None),
     ],

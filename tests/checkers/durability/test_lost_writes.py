@@ -510,7 +510,7 @@ def memory_run(
 def test_a_power_cut_of_replicas_permits_no_loss_while_the_primarys_disk_is_intact():
     status, text, _ = classify_loss(memory_run())
     assert status == "forbidden"
-    assert "n1 still held the write, and n2 was elected without it" in text
+    assert "n1 still held the write, but n2 lacked it and was elected" in text
 
 
 @pytest.mark.parametrize(
@@ -643,7 +643,7 @@ def test_later_copies_of_a_write_must_survive_unless_it_was_validly_degraded(deg
     script.final("n2", {"list-0": [0]})
     status, text, _ = classify_loss(script)
     assert status == "forbidden"
-    assert "n3 still held the write, and n2 was elected without it" in text
+    assert "n3 still held the write, but n2 lacked it and was elected" in text
 
 
 def test_an_election_that_hears_a_later_copy_of_a_degraded_write_must_keep_it():
@@ -796,7 +796,7 @@ def test_the_explanation_of_a_loss_is_in_time_order():
         "0.400 s: injection 1: kill of n1, until 0.900 s",
         "0.500 s: n2 became primary of epoch 2 (election) after comparing the logs of n2, n3; "
         "its log ended with offset 2 of epoch 1",
-        "permitted: after a failover to n2: the election for epoch 2 compared n2, n3, and none held the write "
+        "permitted: after a failover to n2: the election for epoch 2 found the write on none of n2, n3 "
         "(clause failover_suffix)",
     ]
 

@@ -151,7 +151,7 @@ def test_an_earlier_unexpected_exit_of_the_node_makes_refusing_its_disk_inconclu
 def test_a_node_that_refuses_a_sound_disk_is_a_violation():
     for result in (refusing(), refusing(("bit-rot", "n1"), ("power-cut", "n2"))):
         (finding,) = result.findings
-        assert finding.title == "n2 refused its disk, though no fault had damaged it"
+        assert finding.title == "n2 rejected its disk, though no fault had damaged it"
         assert finding.lines == ("0.900 s: entry 4 is missing",)
 
 

@@ -5,8 +5,8 @@ deletes only those files, never the user's. A file is listed before it is create
 unlisted. The manifest's first line is the directory's name. If the user copies or renames the directory, that line
 no longer matches, and Acked leaves the directory alone.
 
-A `Scratch` is a temporary directory that is locked while its process lives. Creating one also removes any unlocked
-`Scratch` directories in the same parent directory, because killed processes left them behind.
+A `Scratch` is a temporary directory that its process keeps locked. An unlocked one belonged to a process that was
+killed. Creating a `Scratch` removes all unlocked ones from the same parent directory.
 """
 
 import contextlib
@@ -76,13 +76,13 @@ def begin(directory: Path) -> None:
     if not manifest.exists() or not manifest.stat().st_size:
         try:
             _append(manifest, f"{_line(directory.name)}\n{_line(manifest.name)}")
-        except OSError:  # a full disk may leave an empty manifest, which would prevent any later cleanup
+        except OSError:  # Do not leave an empty manifest behind if the disk is full.
             manifest.unlink(missing_ok=True)
             raise
 
 
 def resume(path: Path) -> None:
-    """If an existing manifest covers the directory `path`, make this process list its new files there."""
+    """If a manifest lists the directory `path`, add the files that this process creates to that manifest."""
     path = path.resolve()
     for directory in (path, *path.parents):
         if _read(directory) and path in Manifest(directory):
@@ -106,8 +106,8 @@ def claim(path: Path, *, contents: bool = False) -> Path:
 class Manifest:
     """The list of files that Acked created in `directory`.
 
-    `original` is false if the directory has no manifest, is a copy, or was renamed. A manifest may be untrusted,
-    so its lines are never used as paths. They are only compared with the names that exist in the directory.
+    `original` is false if the directory has no manifest, is a copy, or was renamed. For safety, the lines of a
+    manifest are never used as paths. They are only compared with the names that exist in the directory.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -139,7 +139,7 @@ class Manifest:
                     each.rmdir()
 
     def _walk(self, path: Path, *, own: bool = False) -> Iterator[tuple[Path, bool]]:
-        """Yield each path and whether Acked created it. Manifests come last, so that a removal can be resumed."""
+        """Yield each path and whether Acked created it. A manifest comes after the files that it lists."""
         if not own and path not in self:
             yield path, False
             return
@@ -181,7 +181,9 @@ class Scratch:
         remove_abandoned(home)
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
         self._lock = hold(self.path)
-        _marker(self.path).touch()  # lock first, because a marked but unlocked directory counts as abandoned
+        _marker(
+            self.path
+        ).touch()  # Lock first: `remove_abandoned` deletes unlocked directories with this file.
 
     def __enter__(self) -> Path:
         return self.path

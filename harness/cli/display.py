@@ -111,7 +111,7 @@ class Display:
                 redirect_stderr=False,
             )
             self._exit.enter_context(live)
-            # rich hides the cursor, which would stay hidden if this process were killed.
+            # Show the cursor again now, because a killed process could not restore it.
             self._console.show_cursor()
             for stream in (sys.stdout, sys.stderr):  # Other output must appear above the progress.
                 if isinstance(stream, EscapingTextStream) and stream.isatty():
@@ -128,7 +128,7 @@ class Display:
         return self._console.width if self.is_terminal else _WIDTH
 
     def follow(self, view: Callable[[], LiveView]) -> None:
-        """Show the progress that `view` returns until the `with` block ends. Without a terminal, use stderr."""
+        """Show the progress that `view` returns until the `with` block ends."""
         if self._animated:
             self._screen = lambda: view().screen
         elif not self._quiet:

@@ -63,9 +63,9 @@ exit_codes = click.option(
     "--exit-codes",
     type=click.Choice(("acked", "bisect")),
     default="acked",
-    # `command_line.exit_status` reads this option from the raw arguments, so it applies even if parsing fails.
+    # `command_line.exit_status` reads this option from the raw arguments, in case parsing fails.
     expose_value=False,
-    help="Choose bisect for `git bisect run`: 0 passed, 1 failed, 125 inconclusive, 128 error.",
+    help="Choose bisect for `git bisect run`: passed is 0, failed is 1, inconclusive is 125, error is 128.",
 )
 
 

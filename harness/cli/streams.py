@@ -43,9 +43,7 @@ class TolerantStream(io.FileIO):
             else:
                 if written is not None:
                     return written
-                select.select(
-                    [], [self], []
-                )  # wait, because another process made the descriptor non-blocking
+                select.select([], [self], [])  # The descriptor is non-blocking. Wait until it is writable.
         return memoryview(data).nbytes
 
 
@@ -72,7 +70,7 @@ def install() -> TolerantStream:
     for fd in (0, 1, 2):
         try:
             os.fstat(fd)
-        except OSError:  # It is closed. Fill it, or a file opened later would get this number and our output.
+        except OSError:  # Reserve the closed descriptor, so that no other file receives our output.
             os.open(os.devnull, os.O_RDWR)
     output = TolerantStream(1)
     sys.stdout, sys.stderr = _text(output, sys.stdout), _text(TolerantStream(2), sys.stderr)
@@ -80,7 +78,7 @@ def install() -> TolerantStream:
 
 
 def finish(code: int, output: TolerantStream) -> int:
-    """Flush the output and return `code`. If writing failed, PASSED and INCONCLUSIVE become the code ERROR."""
+    """Flush the output and return `code`. If writing failed, return ERROR instead of PASSED or INCONCLUSIVE."""
     sys.stdout.flush()
     if output.failure is None:
         return code

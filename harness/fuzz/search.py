@@ -2,9 +2,9 @@
 
 Coverage is a set of *features*, which are strings that describe the cluster states that a run reached.
 
-Each seed generates one scenario, and the seeds run in parallel in rounds of a fixed size. The scenarios of round N
-depend only on the coverage from rounds up to N - 2, so the search is the same whichever worker finishes first.
-Round N - 1 is excluded so that round N can start without waiting for it.
+Each seed generates one scenario, and the seeds run in parallel in rounds of a fixed size. Round N starts when
+rounds up to N - 2 have finished, and uses only their coverage. The search therefore does not depend on the order
+in which the workers finish.
 """
 
 import re
@@ -28,7 +28,7 @@ from harness.verdict import Verdict
 
 
 class CoverageGroup(Struct, frozen=True, kw_only=True):
-    """The number of features of one kind. `newest` is the last one discovered, and `seed` discovered it."""
+    """The number of features of one kind. `newest` is the latest, first seen in the run with `seed`."""
 
     kind: str
     features: int
@@ -46,7 +46,7 @@ class FuzzResult(BatchResult, frozen=True, kw_only=True):
 
 
 class Fuzzing:
-    """Supplies the runs for `limit` seeds, starting at `first`. If `limit` is None, it runs until time is up.
+    """Supplies the runs for `limit` seeds, starting at `first`. If `limit` is None, there is no limit.
 
     If the user selected replication `modes`, each mode is reported as a separate test case, which needs at least
     one conclusive run to pass. Otherwise all seeds form one test case.
@@ -86,7 +86,7 @@ class Fuzzing:
         result = replace(
             result,
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
-            # Omit the statistical bound on write loss. Runs whose files were discarded lack the data for it.
+            # Fuzzing keeps too little data to estimate the probability of write loss.
             confidence={},
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
@@ -110,7 +110,7 @@ class Fuzzing:
 
 
 def _reasons(runs: Sequence[JournalEntry], verdict: Verdict) -> Iterator[str]:
-    """Yield one line for each cause of this verdict, with an example seed. Causes that lost writes come first."""
+    """Yield one line for each cause of this verdict, with an example seed. Lost writes are listed first."""
     groups: dict[tuple[bool, str], list[JournalEntry]] = {}
     for run in (each for each in runs if each.summary.verdict is verdict):
         summary = run.summary
@@ -143,10 +143,10 @@ ROUND: Final = 40
 """The number of runs in a round."""
 
 MUTATED: Final = 0.4
-"""The fraction of runs that are mutations. Only scenarios that produced a new feature are mutated."""
+"""The fraction of runs that mutate an earlier scenario that produced a new feature."""
 
 TWICE: Final = 20
-"""On average, one in this many runs is simulated twice, to check that the simulation is deterministic."""
+"""A run is simulated twice with probability 1/TWICE, to check that the simulation is deterministic."""
 
 MOST_FAULTS: Final = 8
 """A scenario with more faults than this is not mutated, because the result would be hard to understand."""
@@ -170,7 +170,7 @@ class Search:
         self._parents: list[Scenario] = []
 
     def next(self) -> PlannedRun | None:
-        """Return the next run, or None if the limit is reached or the round before last is still running."""
+        """Return the next run, or None if the limit is reached or an earlier round must finish first."""
         index = self._handed
         if self._limit is not None and index >= self._limit:
             return None

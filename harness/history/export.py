@@ -45,7 +45,7 @@ def export(history: History, path: Path, target: str) -> None:
 
 
 def _jepsen_maps(history: History) -> Iterator[Mapping[str, Any]]:
-    """Yield the invocations and completions in time order. Ids break ties, so each client stays sequential."""
+    """Yield the invocations and completions, ordered by time and then by operation id."""
     events = [(op.call_ns, op.id, _CALL, op) for op in history]
     events += [(op.return_ns, op.id, _RETURN, op) for op in history if op.return_ns is not None]
     for index, (time_ns, _, kind, operation) in enumerate(sorted(events)):

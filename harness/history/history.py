@@ -16,7 +16,6 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
-"""An integer that fits into a 64-bit column."""
 
 
 class Outcome(enum.StrEnum):
@@ -87,7 +86,7 @@ class Time(Protocol):
 
 
 class HostTime:
-    """The time of this host: CLOCK_MONOTONIC, on which all of its processes agree."""
+    """The host's clock, CLOCK_MONOTONIC, which is the same for all processes."""
 
     def monotonic_ns(self) -> int:
         """Return CLOCK_MONOTONIC."""
@@ -109,7 +108,7 @@ class Origin(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def now(cls, source: Time = HOST_TIME) -> "Origin":
-        """Return an origin at the start of the current millisecond, which `utc` can represent exactly."""
+        """Return an origin at the current time, rounded down to a whole millisecond."""
         # The process may be preempted between reading the two clocks, so use the fastest of three attempts.
         readings = [(source.monotonic_ns(), source.utc(), source.monotonic_ns()) for _ in range(3)]
         monotonic_ns, utc, _ = min(readings, key=lambda reading: reading[2] - reading[0])
@@ -197,7 +196,7 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         return [self.operations[row] for row in sorted(rows)]
 
     def until(self, time_ns: int) -> "History":
-        """Return the operations invoked before `time_ns`. An OK operation still pending then becomes INFO."""
+        """Return the operations invoked before `time_ns`. An OK operation that returned later becomes INFO."""
 
         def as_known_then(op: Operation) -> Operation:
             late = op.outcome is Outcome.OK and op.return_ns is not None and op.return_ns >= time_ns

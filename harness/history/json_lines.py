@@ -35,7 +35,7 @@ def read(
     """Yield the line number, counted from 1, and the record of each line.
 
     A killed harness can leave the last line incomplete, so such a line is skipped. Any other damage raises
-    DamagedError, unless `on_damage` is given. It is then called with the error message, and reading continues.
+    DamagedError. If `on_damage` is given, it receives the error message instead, and reading continues.
     """
     decode = msgspec.json.Decoder(kind).decode
     try:

@@ -31,7 +31,7 @@ def read_recorded(path: Path) -> History:
 
 
 def _read_operations(lines: Iterable[bytes], path: Path) -> tuple[list[Operation], bool]:
-    """Join each return with its call. Also return whether the last line was incomplete."""
+    """Return the operations, and whether the last line was incomplete."""
     decode, mask = msgspec.json.Decoder(Line).decode, functools.cache(Mask().text)
     pending, returned, truncated = dict[int, Operation](), dict[int, Operation](), False
     for number, text in enumerate(lines, 2):

@@ -71,8 +71,8 @@ def command(
         return _check_batch(run.directory, as_json=as_json)
     if (run.directory / PROGRESS_FILE).is_file():
         raise UsageError(
-            f"{path}: this batch has not finished. If it was killed, repeat its command to get the reports; "
-            f"for any command except `acked nightly`, add --resume {run.directory}"
+            f"{path}: this batch has not finished. If it was killed, run the same command again. "
+            f"Unless it was `acked nightly`, add --resume {run.directory}"
         )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
     result = run_analysis.analyze(run, limits=limits)
@@ -81,7 +81,7 @@ def command(
         result = run_analysis.with_checks(result, [check])
     difference = _compare_with_recorded(result, run.directory)
     result = _with_warning(result, difference)
-    if difference and not run.has_history:  # The old reports cannot be recreated, so keep them.
+    if difference and not run.has_history:
         result = _with_warning(result, "the reports were not rewritten, because there is no history")
     elif any(check.checker == run_analysis.READING for check in result.checks):
         result = _with_warning(

@@ -50,7 +50,7 @@ def command(*, results: Path, as_json: bool) -> int:
         conclusion = f"acked verify cannot run here: {needed} missing"
     else:
         without = ", ".join(check.what for check in missing)
-        conclusion = "acked verify can run here" + (without and f", without {without}")
+        conclusion = "acked verify can run here" + (without and f"; missing but optional: {without}")
     rows = [check._asdict() for check in checks]
     states = list(_systems())
     result = {"verify": not needed, "checks": rows, "systems": [state._asdict() for state in states]}
@@ -70,7 +70,7 @@ def examine(results: Path) -> Iterator[Check]:
     try:
         yield from _trial(results)
     except (AckedError, OSError) as error:
-        yield Check("machines", False, f"the trial failed: {error}", needed=True)
+        yield Check("machines", False, f"cannot be tested: {error}", needed=True)
     advice = "load the fuse kernel module, and allow access to /dev/fuse"
     yield _check("FUSE", os.access("/dev/fuse", os.R_OK | os.W_OK), "/dev/fuse", advice)
     fast = importlib.util.find_spec("uvloop") is not None

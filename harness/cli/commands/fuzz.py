@@ -1,7 +1,7 @@
 """Look for violations in many runs with random faults.
 
-Each seed generates one scenario. A system runs in simulation if it supports that, and otherwise on the local
-backend. Acked shrinks the first violation of each type to a short counterexample.
+Each seed generates one scenario. By default, Acked simulates the system if possible, and otherwise uses the local
+backend. It shrinks the first violation of each type to a short counterexample.
 """
 
 from typing import Any
@@ -27,7 +27,7 @@ REAL_SEEDS = 20
 @click.option(
     "--fault", "faults", multiple=True, metavar="FAULT", help="Inject only this fault (repeatable)."
 )
-@click.option("--bug", metavar="NAME", help="Enable this deliberate bug (see `acked list bugs`).")
+@click.option("--bug", metavar="NAME", help="Enable this planted bug (see `acked list bugs`).")
 @click.option(
     "--no-hints",
     is_flag=True,
@@ -36,7 +36,7 @@ REAL_SEEDS = 20
 @click.option(
     "--seeds",
     type=options.COUNT,
-    help=f"Number of seeds. [default without --budget: {DEFAULT_SEEDS} simulated, or {REAL_SEEDS} real]",
+    help=f"Number of seeds. [default without --budget: {DEFAULT_SEEDS} in simulation, otherwise {REAL_SEEDS}]",
 )
 @click.option("--seed", "first", type=options.SEED, default=1, help="The first seed.")
 @click.option(

@@ -2,7 +2,7 @@
 
 KIND is faults, checkers, modes, scenarios, systems, backends, workloads, bugs or schemas.
 
-NAME is an entry of the list, or a class in a file: ./mine.py:MyFault. For scenarios, NAME can be part of a name,
+NAME is an entry of the list, or a class such as ./mine.py:MyFault. For scenarios, NAME can be part of a name,
 such as redis, to list all matches. For schemas, NAME is a command, and Acked prints the JSON Schema of that
 command's --json output.
 

@@ -67,7 +67,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
         return ExitCode.PASSED
     root = batch.results.resolve()
     if batch.resume and name:
-        raise UsageError("--resume names the nightly run's directory, so leave out --name")
+        raise UsageError("--resume already selects a nightly run, so leave out --name")
     if batch.resume:
         run_directory.refuse_old_format(batch.resume)
         if batch.resume.resolve() not in directories.nightly_runs_in(batch.resume.resolve().parent):
@@ -101,7 +101,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
 
 
 def _plan(path: Path, batch: BatchOptions, *, runs: bool) -> NightlyPlan:
-    """Read the plan. If `runs` is true, start a server with each configuration to read its effective settings."""
+    """Read the plan. If the argument `runs` is true, also start servers to query their settings."""
     asked: dict[str, Sequence[Override]] = {}
 
     def ask(scenario: Scenario) -> Sequence[Override]:
@@ -125,7 +125,7 @@ def _open(root: Path, plan: NightlyPlan, name: str | None) -> tuple[Path, BatchR
     now = datetime.now(UTC)
     try:
         return directories.open_nightly_run(root, plan, name, now)
-    except DirectoryError:  # The disk may be full of old runs that can be pruned.
+    except DirectoryError:  # The disk may be full. Prune old runs and retry.
         if nightly_runs := directories.nightly_runs_in(root):
             history_cache.recall_and_prune(nightly_runs, plan, now)
         return directories.open_nightly_run(root, plan, name, now)
@@ -145,7 +145,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
-        # Write index.html now, in case this process is killed. It must not link to runs that may soon be pruned.
+        # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
@@ -156,7 +156,7 @@ def _run(
         )
         for test_case in (each for each in plan.test_cases if each.least_s >= plan.budget_s):
             display.say(
-                f"{test_case.name} cannot run: a run takes {test_case.least_s:g} s, so raise the budget"
+                f"{test_case.name} cannot run: it needs {test_case.least_s:g} s, and the budget is too small"
             )
         settings = RunnerSettings(
             jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
@@ -174,18 +174,16 @@ def _write_history(root: Path, plan: NightlyPlan, *, link_runs: bool) -> str | N
 def _recall(directory: Path, plan: NightlyPlan, display: Display) -> tuple[NightlyHistory, Pruner]:
     nightly_runs = directories.nightly_runs_in(directory.parent)
     for path in directories.unreadable_in(directory.parent):
-        display.say(f"{path} cannot be read, so that nightly run is neither compared nor pruned")
+        display.say(f"{path} cannot be read, so it is neither compared nor pruned")
     if nightly_runs[-1] != directory:
-        display.say(
-            f"{nightly_runs[-1]} has a later start time, so that nightly run still counts as the newest"
-        )
+        display.say(f"{nightly_runs[-1]} has a later start time than this run and remains the newest")
     return history_cache.recall_and_prune(
         nightly_runs[: nightly_runs.index(directory) + 1], plan, datetime.now(UTC)
     )
 
 
 def _provision(suite: NightlySuite) -> None:
-    """Create the machines that the runs share. A failure is not fatal, so that a report is still written."""
+    """Create the machines that the runs share. If that fails, print the error and continue."""
     try:
         steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     except NodeError as error:

@@ -40,7 +40,7 @@ from harness.verdict import FailOn, Verdict, merge
 
 
 class _Source(NamedTuple):
-    """A scenario and its path. A scenario from a `recorded` run is untrusted, because people share runs."""
+    """A scenario and its path. `recorded` is true if it comes from a recorded run, which is untrusted."""
 
     content: scenario_file.Content
     path: Path
@@ -92,7 +92,7 @@ def command(
         raise UsageError("--resume names the directory, so leave out --directory")
     scenarios = [scenario for scenario, *_ in built]
     names = [each.name for each in scenarios]
-    if len(set(names)) < len(names):  # Scenario files saved by a nightly run can have the same name.
+    if len(set(names)) < len(names):  # Use the file names instead.
         names = [re.sub(r"[^A-Za-z0-9._-]|^[._-]", "x", each.path.stem) for each in sources]
     runs = [run for each in zip(names, scenarios, strict=True) for run in _plan_runs(*each, repeat, times)]
     suite = ListedRuns(runs, until_failed=repeat > 1)
@@ -113,10 +113,10 @@ def _build(
 ) -> tuple[Scenario, System, Workload]:
     build = partial(scenario_file.build, source.content, str(source.path), base=source.path.parent)
     built = build(changes)
-    # A system that cannot be simulated runs its setup commands on this host, even with the simulator backend.
+    # Unless the system supports simulation, its setup commands execute on this host, even in the simulator.
     real = not (assembly.is_simulator(built[0].backend) and built[1].simulated_program)
     if source.recorded and real and not trust and assembly.has_unsafe_settings(built[0]):
-        raise UsageError(f"{source.path}: a server's settings can run commands, so this run needs --trust")
+        raise UsageError(f"{source.path}: server settings can contain commands, so this run needs --trust")
     answers = batches.ask_server(built[0], batch)
     return build([*changes, *answers]) if answers else built
 
@@ -150,7 +150,7 @@ def _run_here(
         or scenario.config
         or any(name not in text for name in files_named(scenario))
     ):
-        text = scenario_file.dump(scenario)  # the saved copy needs the overrides, and absolute paths
+        text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.
     files.write(directory / "scenario.yaml", text.encode())
     run = Recording(directory, scenario, system, workload)
     sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""Create or check an adapter, install a server, or query the reference store."""
+"""Create or check an adapter, install a server, or query Acked's own database."""
 
 import asyncio
 import contextlib
@@ -27,7 +27,7 @@ from harness.verify import conformance
 _VERDICTS = {"wrong": Verdict.FAILED, "not tried": Verdict.INCONCLUSIVE}
 
 _MODES = ("quorum", "semi_sync", "semi_sync_memory", "sync", "hybrid", "async")
-"""The replication modes to try, in order. Those that wait for replicas come first, as they allow more checks."""
+"""The replication modes to try, in order of preference."""
 
 command = click.Group(help=__doc__)
 
@@ -37,7 +37,7 @@ command = click.Group(help=__doc__)
 def new(*, name: str) -> None:
     """Create a small working adapter as a starting point for your own.
 
-    The new directory NAME contains the adapter, a toy server to replace with yours, and a scenario.
+    The new directory NAME contains three files: an adapter, a toy server and a scenario.
     """
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_-]{0,39}", name):
         raise UsageError(
@@ -72,7 +72,7 @@ def install(*, system: str, version: str, third_party: bool, sha256: str | None)
 @command.command(context_settings={"ignore_unknown_options": True}, add_help_option=False)
 @click.argument("args", nargs=-1, type=click.UNPROCESSED)
 def client(*, args: tuple[str, ...]) -> int:
-    """Send a request to a node of the reference store: put, get or status."""
+    """Send a put, get or status request to Acked's own database (the system `reference`)."""
     return int(plugins.import_builtin("client")(args))
 
 

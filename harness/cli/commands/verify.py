@@ -1,4 +1,4 @@
-"""Run every mode of a system in every fault scenario, and report any lost acknowledged writes.
+"""Test each replication mode in each built-in fault scenario, and report lost acknowledged writes.
 
 Each run is one test case in the report. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
 compare several backends side by side. The default backend is local, or ssh if you specify hosts.
@@ -31,7 +31,7 @@ _DURATION = options.Finite(min=1)
 @click.option(
     "--probe",
     is_flag=True,
-    help="Only measure what writes wait for, without crashing nodes.",
+    help="Only measure which copies must exist before a write is acknowledged.",
 )
 @click.option(
     "--scenario",
@@ -45,7 +45,7 @@ _DURATION = options.Finite(min=1)
     "faults",
     multiple=True,
     metavar="FAULT",
-    help="Inject only this fault, in one run for each possible target (repeatable).",
+    help="Inject only this fault, in one run per target, such as the primary (repeatable).",
 )
 @click.option("--nodes", type=click.IntRange(1, 99), default=3, help="Number of nodes in each cluster.")
 @click.option(
@@ -53,7 +53,7 @@ _DURATION = options.Finite(min=1)
     "time_limit_s",
     type=_DURATION,
     metavar="S",
-    help="The length in seconds of a run with a single fault. In a fault scenario, the first fault starts "
+    help="With --fault, each run lasts S seconds. A fault scenario instead injects its first fault "
     "after S/4 seconds. [default: 4, or 12 to 20 on virtual machines]",
 )
 @click.option(

@@ -76,7 +76,7 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     """The number of runs whose own state equals `state`."""
     seconds: float = 0.0
     example: RunSummary | None = None
-    """A run whose state equals `state`. If it has new findings, those that the user has accepted are omitted."""
+    """A run whose state equals `state`. Its known findings are omitted if it also has other problems."""
 
 
 class Counterexample(Struct, frozen=True, kw_only=True):
@@ -90,16 +90,16 @@ class Counterexample(Struct, frozen=True, kw_only=True):
     """Whether shrinking ran to completion."""
     repeated: int = 0
     repeats: int = 0
-    """How often the scenario was rerun on real servers. `repeated` of those reruns reproduced the finding."""
+    """The number of reruns on real servers. `repeated` of those reruns reproduced the finding."""
     run: str | None = None
     """The directory of one run of the scenario."""
 
 
 class BatchFinding(Struct, frozen=True, kw_only=True):
-    """All violations in a batch that one system showed for one root cause. `key` identifies that cause.
+    """All violations in a batch that have the same system and root cause. `key` identifies that cause.
 
     `runs` counts the runs with this finding, `example` is one of those runs, and `seeds` lists the first few of
-    their seeds. `lost` is the total of lost writes in the runs in which this finding caused a loss.
+    their seeds. `lost` counts the lost writes in the runs where this finding caused a loss.
     """
 
     key: str
@@ -144,7 +144,7 @@ class ProbeAnswer(Struct, frozen=True, kw_only=True):
     """The result of a probe: a run that measures which copies of a write must exist before it is acknowledged.
 
     `title` names the mode. If the scenario `replicas-down` also ran, `without_replicas` says whether the primary
-    stopped waiting for its unavailable replicas, and `gave_up_s` is the number of seconds until it did.
+    stopped waiting for its unavailable replicas, and `gave_up_s` is how many seconds it waited.
     """
 
     title: str
@@ -209,11 +209,11 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     """The options in the user's files that were not passed to any server."""
     cluster: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    """The settings that may make the user's servers less safe than the tested servers."""
+    """Warnings about settings that may make the user's deployment less safe than the test cluster."""
 
 
 class BatchResult(Struct, frozen=True, kw_only=True):
-    """The content of `batch.json`. All other paths in it are relative to `directory`."""
+    """The content of `batch.json`. Paths are relative to the field `directory`."""
 
     command: str
     verdict: Verdict

@@ -79,5 +79,5 @@ def test_a_host_probe_that_raises_becomes_a_row_without_a_traceback(
         raise BlockingIOError(11, "no more processes")
 
     monkeypatch.setattr(LocalBackend, "probe_host", staticmethod(fail))
-    row = Check("machines", False, "the trial failed: [Errno 11] no more processes", needed=True)
+    row = Check("machines", False, "cannot be tested: [Errno 11] no more processes", needed=True)
     assert row in list(doctor.examine(tmp_path))

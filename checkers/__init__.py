@@ -1,1 +1,1 @@
-"""The checkers, which analyze a recorded run or a history, and the evidence that they share."""
+"""Contains the checkers and their shared evidence. A checker analyzes a recorded run or a history."""

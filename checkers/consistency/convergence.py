@@ -1,11 +1,10 @@
 """Checks that all nodes hold the same data at the end of a run.
 
 After recovery, the harness reads every data node in full. Lists must have the same elements in the same order, and
-sets must have the same elements. Two differences are inconclusive: a write with an unknown outcome may not have
-reached every node yet, and a node that is still catching up may lack the latest writes.
+sets must have the same elements. A difference is inconclusive if it involves only writes with an unknown outcome,
+or if a node that is still catching up lacks the latest writes.
 
-One bug often causes several kinds of difference. For example, a node that fails to truncate its log after a
-failover has an extra write and also lacks a newer one. Each node is reported only under its most specific kind.
+One bug often causes several kinds of difference, so only the most specific kind is reported for each node.
 """
 
 from collections import Counter, defaultdict
@@ -135,7 +134,7 @@ def _differences(run: RecordedRun, views: Mapping[str, Mapping[str, Any]]) -> It
 
 
 def _not_merely_behind(facts: RunFacts, key: str, views: Mapping[str, Any]) -> dict[str, list[Any]]:
-    """Return the elements on each node. Omit a node that is catching up if lag may explain its value."""
+    """Return the elements on each node, omitting the nodes whose value may be explained by replication lag."""
     run, final = facts.run, views.get(facts.run.final_primary or "")
 
     def is_earlier(view: Any) -> bool:
@@ -198,8 +197,7 @@ class _Difference(Struct, frozen=True):
 def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
     """Group the keys that differ, and yield each group with its diagnosis.
 
-    A difference in a counter cannot be traced to one write. If a counter differs only on nodes that also have
-    wrong data in other keys, it is grouped with those keys.
+    If a key is a counter that differs only on nodes with wrong data in other keys, it is grouped with those keys.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
     required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))
@@ -250,7 +248,7 @@ def _must_survive(facts: RunFacts, write: LedgerRow) -> bool:
 
 
 def _flaws(write: LedgerRow, times: Mapping[str, int], gapped: Collection[str]) -> list[_Difference]:
-    """Return a difference for each node that has the write but should not, has it twice, or wrongly lacks it.
+    """Return a difference for each node that wrongly keeps, repeats or lacks the write.
 
     `gapped` contains the nodes that are known to lack a write that had to survive.
     """

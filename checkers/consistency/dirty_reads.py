@@ -5,7 +5,7 @@ readable as soon as a node applies it, so dirty reads are allowed and are only c
 readable only once enough nodes have stored it. A value that was read must then be as durable as an acknowledged
 write, even if its writer received no reply.
 
-The contract may exempt reads from replicas, and `peek`, which reads from one specific node. A scenario can
+The contract may still allow dirty reads on replicas, or in `peek` (a read from one specific node). A scenario can
 override the contract with the guarantee `READS_LAST`, which forbids every dirty read.
 """
 
@@ -76,13 +76,15 @@ class DirtyReads(Checker):
             )
         losses = sorted(_read_and_lost(facts), key=lambda lost: _first_read(facts, lost).return_ns)
         statistics = _statistics(losses)
-        summary = f"reads showed {plural(len(losses), 'element')} that did not last"
+        summary = f"reads showed {plural(len(losses), 'element')} that later disappeared"
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
             return result_of(self.name, f"{summary}, as on_apply allows", statistics=statistics)
         if not losses:
             if early := len(run.derived(AnomalousReads).absent) - len(run.derived(_checked_reads)):
                 who = "`peek`" if run.contract.reads.peek_shows_pending_writes else "replicas"
-                summary = f"only {who} showed {plural(early, 'unacknowledged element')} that did not last"
+                summary = (
+                    f"only {who} showed {plural(early, 'unacknowledged element')} that later disappeared"
+                )
                 return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
             return result_of(self.name, "every value that a read showed survived", statistics=statistics)
         counts = ", ".join(f"{statistics[status]} {status}" for status in LossStatus if statistics[status])
@@ -116,11 +118,11 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
 
 
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, seen: ReadSummary) -> bool:
-    """Return whether the read `seen` was allowed to show a write that had fewer copies than guaranteed.
+    """Return whether a read was allowed to show a write that had fewer copies than guaranteed.
 
     A promoted node may show every write that it received as a replica. A degraded primary (one that continues with
     fewer replicas) may show any write. If the nodes do not report when they degrade, a primary is assumed to be
-    degraded unless its sampled status shows otherwise.
+    degraded unless the harness's periodic status queries show otherwise.
     """
     run, terms = facts.run, facts.run.derived(Terms)
     promoted = (
@@ -165,7 +167,7 @@ def _checked_reads(run: RecordedRun) -> dict[Element, ReadSummary]:
 
 
 def _by_primary(read: Operation, samples: Sequence[StatusSample], terms: Terms) -> bool:
-    """Return whether a primary answered. For a read from a specific node, use the sampled role of that node."""
+    """Return whether a primary answered the read."""
     if read.f not in NODE_READS:
         return True
     newest = terms.newest(read.call_ns)
@@ -217,7 +219,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
     faults = [each for each in facts.run.injections if each.id in found.injections[:1] or each in before]
     diagnosis = Diagnosis(
         clause=f"{found.status}-dirty-read",
-        title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that did not last",
+        title=f"{plural(reads, 'read')} showed {plural(len(ids), 'write')} that later disappeared",
         sentence=f"At {at(seen.return_ns)} {seen.read} showed {write.element}, which "
         f"{'was never acknowledged and ' * unanswered}is missing from the final state.{_PEEK_HINT * needs_hint}",
         operations=ids,
@@ -233,7 +235,7 @@ def _diagnosis(facts: RunFacts, first: LostElement, ids: Sequence[int]) -> Diagn
 
 
 def _with_predecessors(facts: RunFacts, writes: Sequence[LedgerRow]) -> list[tuple[int, ...]]:
-    """Pair each write with the last write acknowledged before it began. One cause may explain both losses."""
+    """Pair the id of each write with the id of the last write that was acknowledged before its invocation."""
     ledger = facts.ledger
     rows = np.flatnonzero(ledger.acknowledged())
     rows = rows[np.argsort(ledger.return_ns[rows], kind="stable")]

@@ -7,9 +7,9 @@ operation can come next, and never explores the same configuration (linearized o
 Two reductions keep the search small. Neither changes a verdict:
 
 - An operation with an unknown outcome is left out if no other operation can have observed its effect.
-- If placing an operation next cannot rule out any valid order, the search places it and tries no alternative.
+- If an operation is known to be safe to apply immediately, the search applies it and tries no alternative.
 
-With them, the search never backtracks on a set, or on a list whose elements are unique.
+As a result, the search never backtracks on a set, or on a list whose elements are unique.
 """
 
 import math
@@ -58,7 +58,7 @@ CONFIGURATION_BYTES = 300
 """The approximate size of a memoized configuration. Each entry of its `candidates` adds another 8 bytes."""
 
 CLOCK_INTERVAL = 1_000
-"""The search checks its time limit once per this many configurations, so a shorter search never times out."""
+"""The number of configurations that the search explores between two checks of its time limit."""
 
 MAX_FINDINGS = 5
 """At most this many keys get a finding of their own."""
@@ -149,10 +149,10 @@ class RegisterModel(Model):
 
 
 class CollectionModel(Model):
-    """A collection that only grows. Its reads must therefore be ordered from the smallest result to the largest.
+    """A collection that only grows. In a valid order, no read returns fewer elements than an earlier read.
 
     The state is a tuple whose first item counts the reads that have taken effect. A write can take effect only if
-    the next read in that order shows it, or if no read remains.
+    the smallest remaining read shows it, or if no read remains.
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -246,8 +246,8 @@ class Budget(Struct, frozen=True, kw_only=True):
 class _Configuration(Struct, frozen=True, gc=False):
     """A point of the search: the calls that have taken effect, and the state that they left.
 
-    The calls are sorted by invocation time. The first `started` calls have taken effect, except for those in
-    `candidates`. This representation keeps a configuration small, however long the history is.
+    The calls are sorted by invocation time. Those with an index below `started` have taken effect, unless they are
+    in `candidates`.
     """
 
     state: Hashable
@@ -351,7 +351,7 @@ def shrink(model: type[Model], calls: Sequence[Call], budget: Budget) -> list[Ca
         except LimitExceeded:
             return False
 
-    # `suspects + needed` always proves the violation. Each round finds the shortest sufficient prefix of suspects.
+    # `suspects + needed` always proves the violation. Each round drops as many trailing suspects as possible.
     suspects = sorted((call for call in calls if call.return_ns is not None), key=_end_ns)
     needed: list[Call] = []
     while suspects and not budget.is_expired() and not is_proof(needed):
@@ -446,7 +446,7 @@ def _check_key(key: str, model: type[Model], calls: Sequence[Call], budget: Budg
 
 
 def _remarks(model: type[Model], calls: Sequence[Call], proof: Sequence[Call]) -> Iterator[str]:
-    """Describe the wrong or missing elements in the last read of `proof`, whose result may be too long to show."""
+    """Describe the wrong or missing elements in the last read of `proof`."""
     last = proof[-1]
     reads = list(_actions([last], "read"))
     if not reads:

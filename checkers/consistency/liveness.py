@@ -3,22 +3,23 @@
 The system's contract (its declared guarantees) determines which faults a cluster must survive. A failure to
 recover is a violation if all of these conditions are met:
 
-- Every fault was healed. Either failover is automatic, or a primary and enough replicas respond.
+- Every fault was healed.
+- Failover is automatic, or a primary and enough replicas respond.
 - Enough members can vote. A member whose disk was wiped cannot vote until it reports that it has caught up.
-- In the mode `semi_sync_memory`, where replicas may have a write only in memory, the voters include the last
-  primary or enough nodes that never lost power.
+- If replicas may have a write only in memory (the mode `semi_sync_memory`), the voters must include either the
+  last primary or enough nodes that never lost power.
 
 If a condition is not met, the harness may act as an operator and promote a node. If the cluster still does not
 recover, the result is inconclusive, because the cluster may need further repairs. The result is also inconclusive
-if replicas are still catching up, or if the servers may not have had time to reconnect. TCP doubles its
-retransmission interval, so a connection may stay idle after a partition for as long as the partition lasted.
+if replicas are still catching up, or if the servers may not have had time to reconnect. Because of TCP's
+exponential backoff, reconnecting after a partition may take as long as the partition lasted.
 
 A primary that degraded (continued with fewer replicas) must resume full replication within `recovery_s` seconds,
 unless a disk was destroyed. If too few disks remain for an election, the cluster may stay down, but one of its
 nodes must report what it is waiting for, or that its disk is damaged.
 
 If a process exited although no fault killed it, the result is inconclusive, because something outside the run may
-have killed it. That is impossible in a simulation, where the exit is a violation unless the node had a disk fault.
+have killed it. In a simulation, such an exit is a violation unless the node had a disk fault.
 """
 
 from collections.abc import Sequence
@@ -53,7 +54,7 @@ from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import DESTROYS_DATA, affected_nodes
 
 REPORT_WITHIN_S = 10.0
-"""A node must report what it is waiting for only if the run allows at least this many seconds for recovery."""
+"""If a run allows fewer seconds than this for recovery, a node need not report what it is waiting for."""
 
 TCP_PAUSE_S = 120.0
 """The longest interval between two TCP retransmissions on Linux."""
@@ -199,7 +200,7 @@ def _describe_stuck_state(run: RecordedRun) -> str:
     if not run.recovered or run.rescue:
         last = next((each for each in reversed(events) if isinstance(each, Waiting | Elected)), None)
         if isinstance(last, Waiting):
-            return f"the last event about an election, at {at(last.at_ns)}, comes from {last.node}: {last.reason}"
+            return f"at {at(last.at_ns)} {last.node} reported that it was waiting: {last.reason}"
         return (
             f"no node became primary after {last.node} at {at(last.at_ns)}" if last else "no node took writes"
         )

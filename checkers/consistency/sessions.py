@@ -3,7 +3,7 @@
 - Read your writes: a read shows its client's earlier writes.
 - Monotonic reads: a read shows what its client has read before.
 - Monotonic writes: a read that shows a client's write also shows that client's earlier writes.
-- Writes follow reads: a read that shows a client's write also shows what that client had read before.
+- Writes follow reads: a read that shows a client's write also shows what that client had read before writing.
 - Prefix: a read that shows a write also shows every write that was acknowledged before that write was invoked.
 
 Only the primary guarantees the first two. Every node guarantees the last three, because all nodes apply one log in
@@ -108,7 +108,7 @@ class Sessions(Checker):
             "epoch_window_s": window_ns / 1e9,
         }
         summary = f"{plural(counts['primary_reads'], 'read')} of the primary"
-        summary += f", {counts['replica_reads']} of named nodes"
+        summary += f", {counts['replica_reads']} of specific nodes"
         if lags_ns:
             summary += f"; replicas up to {seconds(max(map(max, lags_ns.values())))} behind"
         if not (exemption or late or counts["primary_reads"] or counts["replica_reads"]):
@@ -129,7 +129,7 @@ class _Clients:
         self._surviving = surviving
         self._last_reads = {key: read.id for read in _reads(run) for key in _keys(read)}
         self._saw: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
-        """For each key, client and value: the return time and the id of the first read that showed it."""
+        """Maps a key, a client and a value to the return time and id of the client's first read of that value."""
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
 
     def observe(self, read: Operation, shown: _Shown) -> Iterable[_Violation]:
@@ -186,7 +186,7 @@ class _Clients:
     def _read_before(
         self, call: Operation | SurvivingWrite, key: str, values: set[int]
     ) -> Iterator[tuple[SurvivingWrite, int]]:
-        """Yield each write in `values` that the client of `call` had read before it, with the id of that read."""
+        """Yield each write in `values` that the client had read before `call`, with the id of that read."""
         saw = self._saw[key].get(call.process, {})
         for value in sorted(values & saw.keys()):
             at_ns, read = saw[value]
@@ -257,7 +257,7 @@ def _explanation(read: Operation, found: _Violation) -> Iterator[str]:
 
 
 def _lag_ns(surviving: SurvivingWrites, read: Operation, shown: _Shown) -> int:
-    """Return the age of the oldest acknowledged write that a read missed. The node may lag more on other keys."""
+    """Return the age of the oldest acknowledged write that a read missed."""
     due = (write for key in shown for write in surviving.before(key, read.call_ns))
     missed_ns = (write.return_ns for write in due if write.value not in shown[write.key])
     return read.call_ns - min(missed_ns, default=read.call_ns)
@@ -272,7 +272,7 @@ def _lag_statistics(lags_ns: Mapping[str, list[int]]) -> Iterator[tuple[str, flo
 
 
 def _late_acknowledgements(ledger: Ledger) -> tuple[list[tuple[int, int]], int]:
-    """Find lost writes that an old primary acknowledged after the primary of a newer epoch had acknowledged one.
+    """Find lost writes that an old primary acknowledged after a newer primary had begun to acknowledge writes.
 
     Replies can be delayed, so a write counts only if it was also invoked after the new primary's acknowledgement.
     Writes acknowledged as degraded (with fewer copies) are exempt. Return a list of pairs of `ledger` rows (the

@@ -2,12 +2,12 @@
 
 `Recency` checks that a `get` from the primary shows every write that was acknowledged before the read began. A
 deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
-state. Only leases prevent this, so the check does not apply with manual failover or after a forced promotion.
-A `peek`, which reads from one specific node, is always allowed to be stale.
+state. Only leases prevent this. The check does not apply with manual failover or after a forced promotion, because
+neither waits for a lease to expire. A `peek`, which reads from one specific node, is always allowed to be stale.
 
 `Staleness` checks that a `get_within` with a staleness bound of L ms shows every write that was acknowledged more
-than L ms earlier. A replica must refuse such a read unless the current leaseholder has contacted it in the last
-L ms. The guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an
+than L ms earlier. A replica must refuse such a read unless a primary with a valid lease has contacted it in the
+last L ms. The guarantee therefore also applies during partitions, pauses and failovers. It does not apply if an
 operator promotes a node, because the old primary may still hold its lease.
 """
 
@@ -124,7 +124,7 @@ class Staleness(Checker):
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         ]
         if not stale:
-            return result_of(self.name, f"no staler than allowed: {reads_checked}")
+            return result_of(self.name, f"{reads_checked} stayed within the bound")
         summary = f"of {reads_checked}, {len({read.id for read, _ in stale})} exceeded the bound"
         role = f"a read with a bound of {seconds(_bound_ns(stale[0][0]))}"
         diagnosis = miss_diagnosis(

@@ -7,8 +7,8 @@ of a list shows the order of its appends. That order yields three kinds of depen
 - `wr`: the second transaction read what the first had appended.
 - `rw`: the second transaction appended what the first had not read. This is an anti-dependency.
 
-A cycle of dependencies is an anomaly. The names are Adya's (Weak Consistency, 1999). Snapshot isolation permits a
-cycle only if it has two adjacent anti-dependencies (Cerone and Gotsman, Analysing Snapshot Isolation, 2016).
+A cycle of dependencies is an anomaly. Anomalies are named as in Adya (Weak Consistency, 1999). Snapshot isolation
+permits a cycle only if it has two adjacent anti-dependencies (Cerone and Gotsman, 2016).
 
 networkx is slow to import, so the functions import it only when they need it.
 """
@@ -152,7 +152,7 @@ class RunTransactions(Checker):
     """Checks that a run's transactions on lists have the isolation level that the system guarantees.
 
     Keys that are not lists are ignored. If the system does not guarantee linearizability in this run, a failover
-    may discard committed transactions. Their results are then ignored too (see `checkers.evidence.branches`).
+    may discard committed transactions. The checker ignores the results of those transactions.
     """
 
     name = "transactions"
@@ -164,7 +164,7 @@ class RunTransactions(Checker):
         return "txn" in run.history.names
 
     def check(self, run: RecordedRun) -> CheckResult:
-        """Return one finding per kind of anomaly. It is a violation only if the isolation level forbids it."""
+        """Return one finding per kind of anomaly. Only the kinds that the level forbids are violations."""
         level, lost = self._options.model(run), LostBranches()
         if why := NO_RECOVERY if run.left_down else unknown_operations(run):
             return not_applicable(self.name, why)
@@ -373,7 +373,7 @@ class _List:
     def _impossible_elements(
         self, reader: int, shown: tuple[Any, ...], known: Collection[Any] = ()
     ) -> Iterator[Anomaly]:
-        """Yield duplicate, garbage and aborted elements. For elements in `known`, check only for duplicates."""
+        """Yield the anomalies of single elements. For elements in `known`, check only for duplicates."""
         read = _format_read(reader, self.key, shown)
         for value, count in Counter(shown).items():
             writer = self.writer.get(value)
@@ -418,8 +418,8 @@ def _dependency_graph(
 ) -> DiGraph[int]:
     """Return the graph of the committed transactions, whose nodes are their ids.
 
-    If no read shows an append, it comes after all elements of the longest read, but its order among other unread
-    appends is unknown. Each node's attribute `unread` maps list keys to the values of its unread appends.
+    An append that was never read comes after all elements of the longest read. The order among such appends is
+    unknown. Each node's attribute `unread` maps list keys to the values of its unread appends.
     """
     import networkx as nx
 
@@ -502,7 +502,7 @@ class _CycleSearch:
             return []
 
     def _short_cycle(self, component: DiGraph[int]) -> list[int]:
-        """Return a short cycle. The search starts from the edges that lead furthest back in time."""
+        """Return a short cycle in a strongly connected component."""
         import networkx as nx
 
         edges = [edge for edge in component.edges if min(edge) >= 0]
@@ -622,7 +622,7 @@ def _subgraph(graph: DiGraph[Any], nodes: Collection[Any], kinds: Collection[_Ed
 def _without_adjacent_anti_dependencies(graph: DiGraph[int]) -> DiGraph[tuple[int, bool]]:
     """Return a graph whose paths are those of `graph` that have no two adjacent anti-dependencies.
 
-    Each transaction has two nodes. Only anti-dependencies enter `(id, True)`, and only other edges leave it.
+    Each transaction has two nodes. Anti-dependencies always enter `(id, True)` and never leave it.
     """
     import networkx as nx
 

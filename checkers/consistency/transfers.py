@@ -2,7 +2,7 @@
 
 A transfer changes two balances and appends its id to a list. An audit reads all balances, which must add up to 0.
 A transfer has survived if its id is in a list at the end of the run. Under all faults and isolation levels, each
-final balance must equal the sum of the account's surviving transfers. The checker `durability` reports lost ones.
+final balance must equal the sum of the account's surviving transfers.
 """
 
 from collections import Counter
@@ -33,7 +33,7 @@ _EXAMPLES = 5
 
 
 class Transfers(Checker):
-    """Checks that money is conserved in a run of the workload `bank`. O(operations)."""
+    """Checks that money is conserved in a run of the workload `bank`."""
 
     name = "transfers"
 

@@ -1,24 +1,24 @@
 """Classifies a lost write from the outside: from faults, replies, reads and periodic samples of the nodes' roles.
 
-A lost write's *horizon* is the time at which the next surviving write in the same log was acknowledged. The lost
-write was already missing by then, so only earlier faults can explain its loss. The *successor* is the node that
-acknowledged the surviving write. If no later write survived, there is no horizon, and the successor is the final
-primary. The system's *contract* declares how many copies it guarantees and which causes of loss it permits.
+The *successor* is the node that acknowledged the next surviving write in the same log, and the *horizon* is the
+time of that acknowledgement. A log has no gaps, so the lost write was already missing at the horizon, and only
+earlier faults can explain its loss. If no later write survived, there is no horizon, and the successor is the
+final primary. The system's *contract* declares how many copies it guarantees and which causes of loss it permits.
 
-`classify_by_holders` handles modes that guarantee copies on several nodes. The node that acknowledged the write
-and any replicas that the contract requires must have had a copy. Any other node may have had one if the write
-could reach it in time. A *holder set* is a minimal set of such nodes that satisfies the guarantee. A loss is:
+`classify_by_holders` applies if the contract guarantees copies on several nodes. The acknowledging node must have
+had a copy, as must every replica that the contract requires. Any other node may have had one if the write could
+reach it in time. A *holder set* is a minimal set of such nodes that satisfies the guarantee. A loss is:
 
-- **forbidden** if no permitted cause could have removed the write from any holder set, or if there is no such set;
-- **permitted** if such a cause exists for some holder set, and evidence shows that it occurred;
-- **unproved** otherwise.
+- **permitted** if evidence shows a permitted cause that explains the loss of all copies in some holder set;
+- **unproved** if such a cause is possible, but there is no evidence for it;
+- **forbidden** if no such cause is possible, or if there is no holder set.
 
-If a new primary lacks the write, it is assumed never to have received it. The exception is a node that crashed
-after the write, because it may have confirmed a copy and then lost it in the crash, which no contract permits.
+A new primary that lacks the write is assumed never to have received it, unless that node crashed after the write.
+A node that crashed may have lost a copy that it had confirmed, and no contract permits that.
 
-`classify_by_roles` handles modes that guarantee only the primary's own disk. A loss is **permitted** if evidence
-shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if a failover
-may have gone unnoticed between two samples, and **forbidden** otherwise.
+`classify_by_roles` applies if the contract guarantees only a copy on the primary's disk. A loss is **permitted**
+if evidence shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if a
+failover may have gone unnoticed between two samples, and **forbidden** otherwise.
 """
 
 from bisect import bisect_left
@@ -50,7 +50,7 @@ from harness.text import plural
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
-    """A write that was acknowledged or read at `existed_ns`, and so must have had its guaranteed copies by then.
+    """A write that must have had its guaranteed copies by `existed_ns`.
 
     `degraded` means that the primary was running with too few replicas, so only its own copy was guaranteed.
     """
@@ -68,8 +68,8 @@ class WriteTrace(Struct, frozen=True, kw_only=True):
 class BlackBoxLoss:
     """The black-box evidence about one lost write.
 
-    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. If `node` is
-    known to have lacked the write before the horizon, pass that time as `horizon_ns` to use it as the horizon.
+    `node` is the node that acknowledged the write. Both `node` and `successor` are None if unknown. The argument
+    `horizon_ns` overrides the horizon with an earlier time at which `node` is known to have lacked the write.
     """
 
     def __init__(self, facts: RunFacts, trace: WriteTrace, horizon_ns: int | None = None) -> None:
@@ -95,7 +95,7 @@ class BlackBoxLoss:
 
     @cached_property
     def holder_sets(self) -> tuple[tuple[str, Nodes], ...]:
-        """The smallest sets of nodes whose copies would have satisfied the guarantee, each with its primary."""
+        """The holder sets of the write. Each is paired with the node that is assumed to have been the primary."""
         silent = self.contract.copies.degrades_silently and self.existed_ns >= self.facts.first_disruption_ns
         alone = self.degraded or silent or self.shrunk
         return holder_sets(self.facts, self.node, self.call_ns, self.existed_ns, degraded=alone)
@@ -103,8 +103,8 @@ class BlackBoxLoss:
     def destroyed(self, primary: str | None, until_ns: int | None = None) -> Nodes:
         """Return the nodes whose guaranteed copy a fault may have destroyed by `until_ns` (default: the horizon).
 
-        A power cut cannot destroy the copy of `primary`, which is always on disk. Disk damage counts even after
-        the horizon, because it can remove old entries from the middle of a log.
+        A power cut cannot destroy the primary's copy, which is always on disk. Disk damage counts even after the
+        horizon, because it can remove old entries from the middle of a log.
         """
         in_memory = self.contract.copies.replica_storage is Medium.MEMORY
         return frozenset(
@@ -126,11 +126,11 @@ class BlackBoxLoss:
         return shown_ns is not None and node not in crashed_nodes(self.run, shown_ns, at_ns)
 
     def at_final_cut(self) -> "BlackBoxLoss | None":
-        """Return this loss as if the write had been made when a read last showed it on the last primary.
+        """Return the evidence for deciding whether a final power cut of all nodes lost the write.
 
-        A run can end with a power cut of all nodes, and classifying the result shows whether that cut lost the
-        write. Return None if no read showed the write on that primary shortly before the cut. Also return None if
-        that primary's disk was damaged, because the damage may have stayed hidden until the restart.
+        The write is treated as if it had been made at the time of the last read that showed it on the last
+        primary. Return None if there was no such read shortly before the power cut. Also return None if that
+        primary's disk was damaged, because the damage may have stayed hidden until the restart.
         """
         node = self.run.last_primary
         damaged = any(each.damage and each.node == node for each in self.facts.destructions)
@@ -308,7 +308,7 @@ def _possible_holders(loss: BlackBoxLoss) -> Nodes:
 
 
 def _classify_promotion(loss: BlackBoxLoss, promotion: Promotion) -> Classification | None:
-    """Classify the loss as caused by a promotion. Return None if a node that the operator examined had a copy."""
+    """Classify the loss as caused by a promotion. Return None if the promotion cannot explain the loss."""
     asked, intact = promotion.compared | {promotion.node}, loss.intact_holders(promotion.until_ns)
     if all(asked & holders for holders in intact):
         forgotten = (
@@ -376,7 +376,7 @@ def classify_by_roles(loss: BlackBoxLoss) -> Classification:
 
 
 def _intact_replicas(loss: BlackBoxLoss, primary: str | None) -> list[str]:
-    """If only the primary lost its disk and it stayed primary, return the replicas known to have the write."""
+    """Return the replicas known to have the write, provided that the primary lost its disk but kept its role."""
     damaged = any(each.damage for each in loss.facts.destructions)
     if damaged or loss.promotions or loss.successor != primary or loss.destroyed(primary) != {primary}:
         return []

@@ -59,7 +59,7 @@ def test_a_readable_value_may_not_vanish_if_its_loss_is_forbidden():
     for outcome in (Outcome.OK, Outcome.INFO):
         result = check(dirty_read_run(outcome=outcome, on=NODES))
         assert result.verdict is Verdict.FAILED
-        assert result.summary == "reads showed 1 element that did not last: 1 forbidden"
+        assert result.summary == "reads showed 1 element that later disappeared: 1 forbidden"
         assert result.statistics["dirty_reads"] == result.statistics["forbidden"] == 1
         assert "list-0=1 was read and then lost: forbidden" in result_text(result)
         assert "0.251 s: read on n1 by process 0" in result_text(result)
@@ -218,7 +218,7 @@ def shown_early(
 def test_an_eager_replica_may_show_a_write_that_still_waits():
     result = shown_early("peek")
     assert result.verdict is Verdict.PASSED
-    assert result.summary.startswith("only replicas showed 1 unacknowledged element that did not last")
+    assert result.summary.startswith("only replicas showed 1 unacknowledged element that later disappeared")
     assert shown_early("peek", eager=False).verdict is Verdict.FAILED
 
 

@@ -50,7 +50,7 @@ def test_a_read_that_was_refused_or_not_answered_shows_nothing():
         script = explanation(1, 2, at=13)
         script.op("get_within", "list-0", 100, at=500, outcome=outcome, node="n3")
         result = run_checker(script)
-        assert (result.verdict, result.summary) == (Verdict.PASSED, "no staler than allowed: 1 bounded read")
+        assert (result.verdict, result.summary) == (Verdict.PASSED, "1 bounded read stayed within the bound")
 
 
 def test_lost_writes_and_unknown_outcomes_do_not_make_a_read_too_stale():

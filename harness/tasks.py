@@ -77,7 +77,7 @@ async def cancel_and_wait(task: "asyncio.Future[Any]") -> BaseException | None:
 
 
 def is_being_cancelled() -> bool:
-    """Return whether the current task is being canceled, as opposed to a task that it awaits."""
+    """Return whether the current task itself is being canceled."""
     task = asyncio.current_task()
     return task is None or task.cancelling() > 0
 

@@ -80,7 +80,7 @@ class _Child:
                 stdout=stdout,
                 stderr=stderr,
                 pass_fds=[theirs.fileno()],
-                start_new_session=True,  # Ctrl-C must not reach the child, which `stopping_on_errors` terminates
+                start_new_session=True,  # On Ctrl-C, `stopping_on_errors` stops the child instead.
             )
 
     def wait(self) -> None:
@@ -126,7 +126,7 @@ class LiveCluster:
         """Let the clients work for `seconds`. Simulated time advances only while a method of this class runs."""
         if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
             pytest.fail(f"wait() takes a number of seconds, 0 or more, not {seconds!r}")
-        for second in range(int(seconds) + 1):  # short requests let the child notice if pytest is killed
+        for second in range(int(seconds) + 1):  # The child detects pytest's exit only between requests.
             self._ask(steering.WaitRequest(min(1.0, float(seconds) - second)))
 
     def status(self) -> Mapping[str, NodeStatus]:
@@ -239,7 +239,7 @@ class Acked:
         marked_file = fields.pop("scenario", None)
         if file := file or marked_file:
             if not isinstance(file, str | Path):
-                pytest.fail(f"name a scenario's file, or pass fields as keywords, not {file!r}")
+                pytest.fail(f"{file!r} is not a path: name a scenario's file, or pass fields as keywords")
             with _failing():
                 text = yaml_document.read_text(path := self.base / file)
             return _parse(text, str(path), fields, path.parent)

@@ -28,7 +28,7 @@ FEWEST_WRITES = 5
 
 _PRIMARY_DESTROYED, _POWER_TOO = "primary-destroyed", "flush-pending"
 _TEST_CASE = "latency"
-# One `when` condition makes the whole plan run strictly in order, so these steps cannot overlap on a slow host.
+# If any step has a `when` condition, all steps run strictly in order, even on a slow host.
 _NEAR = FaultStep(
     fault="flaky",
     target="all",

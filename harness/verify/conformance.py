@@ -40,7 +40,7 @@ _FIRST_WAITS = 8
 """To interrupt calls while they connect, `_cancel` cancels them after 1, 2, … `_FIRST_WAITS` loop iterations."""
 
 _FIRST_EPHEMERAL_PORT = 32768
-"""The first port that the kernel assigns automatically. An adapter must declare only the ports below it."""
+"""The first port that the kernel assigns automatically. Such ports need not be declared."""
 
 
 class StepResult(NamedTuple):
@@ -232,7 +232,7 @@ async def _waiting(subject: SystemUnderTest) -> str:
         ended = write.done()
     await asyncio.wait({write})
     if (write.exception() is None or contract.copies.degrades) and ended:
-        return "the write did not wait for the paused replicas; `acked verify` checks whether it should"
+        return "the write did not wait for the paused replicas; `acked verify` checks whether that is allowed"
     for (f, node), fix in itertools.compress(fixes.items(), shown):
         raise AdapterError(
             f"{f} on {node} shows a write that still waits for its copies, which the contract forbids: "

@@ -57,7 +57,7 @@ class SystemUnderTest:
             with contextlib.suppress(Exception):
                 return await attempt()
             await asyncio.sleep(0.1)
-            # Query each node's status, because the adapter may use it to route requests.
+            # Some adapters find the new primary only when `status` is called.
             await describe_status_errors(self.system, self.nodes)
         return await attempt()
 

@@ -123,7 +123,7 @@ class Explainer:
         return snippet(self._cluster, fix, _TRIED, caveats) if fix else None, full
 
     def _describe_change(self, risk: Risk, tried: Fix) -> str:
-        """Describe a fix. Name the file that says how to apply it, because just editing settings can be unsafe."""
+        """Describe a fix, and refer to the file that says how to apply it safely."""
         if not risk.fix:
             return ""
         stem = _TRIED if risk.fix.keys() <= tried.keys() else _ALL
@@ -184,7 +184,9 @@ class Explainer:
         if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
             text += " No run showed this problem."
         elif risk.fault_scenarios:
-            text += f" Certain scenarios can show this, but Acked checked none: {', '.join(risk.fault_scenarios)}."
+            text += (
+                f" Acked checked none of the scenarios that can show this: {', '.join(risk.fault_scenarios)}."
+            )
         text += f" Untried fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
         return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
 
@@ -200,7 +202,7 @@ class Explainer:
 
 
 def plan_trial(planned: VerifyRun, scenario: Scenario) -> VerifyRun:
-    """Return a run that repeats a test case with `scenario`, which has the fix. The verdict ignores this run."""
+    """Return a run that repeats a test case with the fixed `scenario`. It does not affect the overall verdict."""
     name = FIX + planned.name
     scenario = replace(scenario, name=name, backend=planned.scenario.backend, expect=planned.scenario.expect)
     return replace(planned, name=name, test_case=name, scenario=scenario, purpose=Purpose.AUXILIARY)
@@ -261,7 +263,7 @@ def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
 
 
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
-    """Yield each risk with the further risks that fixing it reveals. The risk's `fix` also fixes those risks.
+    """Yield each risk with the hidden risks that fixing it reveals. Its `fix` covers the hidden risks too.
 
     If a fix is impossible, such as a synchronous replica in a one-node cluster, the risk's `fix` is empty.
     """

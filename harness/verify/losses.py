@@ -51,7 +51,7 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
 def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
     """Yield the phrases of the one-line summary. A fault scenario counts as passed if all its test cases passed.
 
-    The counts exclude runs without faults and test cases outside `planned`. Problems in those are still reported.
+    Only planned runs with faults are counted, but problems are reported for all test cases.
     """
     by_name = {test_case.name: test_case for test_case in test_cases}
     tests = [run for run in planned if run.fault not in WITHOUT_FAULTS]

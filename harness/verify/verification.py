@@ -198,8 +198,7 @@ class Verification(ListedRuns[VerifyRun]):
             elif why := matrix.lacks(row.scenario, column):
                 self._not_applicable[column.name] = why
             else:
-                # A fault scenario lasts longer if the timeouts are longer, but a single fault does not. With
-                # longer timeouts, a single fault might end before it causes a failover.
+                # A `variant` is a fault of fixed duration. With longer timeouts, it might cause no failover.
                 cluster = row.scenario if column.variant else self._with_longer_timeouts(row.scenario)
                 scenario = matrix.scenario(cluster, column, plan.seed)
                 yield replace(

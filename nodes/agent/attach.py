@@ -34,7 +34,7 @@ def attach(directory: Path, code: str, ssh_connection: str) -> None:
 
 
 def management_paths(ssh_connection: str) -> list[tuple[str, int]]:
-    """Parse SSH_CONNECTION into one pair of the harness's address and sshd's port. Return [] if it is invalid."""
+    """Parse SSH_CONNECTION into `[(harness address, sshd port)]`. Return [] if it is invalid."""
     fields = ssh_connection.split()
     # Strip the `%interface` suffix of a link-local address, because nft and tc do not accept it.
     return [(fields[0].partition("%")[0], int(fields[3]))] if len(fields) == 4 else []
@@ -53,7 +53,7 @@ def _connect(directory: Path, code: str) -> socket.socket:
             return agent
         if not Path(code).exists():
             raise SystemExit("the previous agent has just exited and removed its code: try again")
-        # A new agent exits at once if the previous agent still holds the lock file, so start it again.
+        # Retry, because a new agent exits at once while the previous agent holds the lock file.
         if started is None or started.poll() is not None:
             started = _start(directory, code)
         if time.monotonic() > end:

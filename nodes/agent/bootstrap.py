@@ -99,7 +99,7 @@ def main(requested: str, code: str, ssh_connection: str) -> None:
 
 
 def boot_id() -> str:
-    """Return an id that changes with each reboot. Code unpacked before a reboot may be incomplete."""
+    """Return an id that changes with each reboot, to avoid reusing code that a crash left incomplete."""
     return Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 

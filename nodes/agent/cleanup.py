@@ -165,7 +165,7 @@ def remove(directory: Path) -> None:
 
 
 def _group(directory: Path) -> Path | None:
-    """Return the control group's path. It includes the inode of `directory`, so that each agent has its own."""
+    """Return the control group's path. The inode number of `directory` makes it unique to this agent."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and Path(place).is_relative_to(_NFT_ROOT):

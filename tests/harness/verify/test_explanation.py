@@ -236,8 +236,10 @@ def test_the_answer_names_the_scenarios_that_a_risk_needs_if_none_of_them_was_ch
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
     result, _ = verify(tmp_path, {"all-lose-power": outcome}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
     said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
-    assert "Acked checked none: all-lose-power" in said["fsync"]
-    assert "Acked checked none: flush-pending." in said["synchronous_commit"]
+    assert "Acked checked none of the scenarios that can show this: all-lose-power" in said["fsync"]
+    assert (
+        "Acked checked none of the scenarios that can show this: flush-pending." in said["synchronous_commit"]
+    )
 
 
 @pytest.mark.parametrize("outcome", [None, {**PASSED, "verdict": Verdict.ERROR}, {**PASSED, "lost": None}])

@@ -97,7 +97,7 @@ class Validator:
         return resolve_path(name, self.home(node))
 
     def home(self, node: YamlNode) -> Path:
-        """Return the directory that a node's paths are relative to. Options use the working directory."""
+        """Return the base for a node's relative paths: `base`, or "." if the node came from the command line."""
         return Path() if (node.key_where or node.where).startswith("--") else self.base
 
     def plugin(
@@ -105,8 +105,8 @@ class Validator:
     ) -> T | None:
         """Build a plugin and return it, or return None if it is unknown or refuses its options.
 
-        `named` is the node that names the plugin. If the plugin rejects a setting, its position is looked up in
-        the `options` nodes. `also` lists further valid keys, for spelling suggestions.
+        `named` is the node that names the plugin. The position of a rejected setting is looked up in the `options`
+        nodes. `also` lists further valid keys, for spelling suggestions.
         """
         try:
             return build()

@@ -118,7 +118,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
 
     fault: str
     otherwise: str | None = None
-    """The fallback fault (`or` in YAML). It is injected without options if the backend lacks `fault`."""
+    """The fault to inject if the backend does not support `fault` (`or` in YAML). It gets no options."""
     target: str | None = None
     """A role, a node, `$name` for the targets of an earlier step, or several of these joined by "+"."""
     at_s: float
@@ -132,7 +132,7 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     before: tuple[Precondition, ...] = ()
     """The preconditions that the injection waits for, before it waits for `when`."""
     during: tuple[Precondition, ...] = ()
-    """The preconditions to meet before the fault is healed. By default, only events after the injection count."""
+    """The preconditions to meet between injecting the fault and healing it."""
     wait_s: float | None = None
     """The maximum duration of each wait. The scenario's clock is paused while a step waits."""
     optional: bool = False
@@ -200,7 +200,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Any] = {}
     """the settings of the system"""
     guarantee: Guarantee | None = None
-    """a stricter guarantee than the mode's. With `no acknowledged write is lost`, every such loss is a violation.
+    """a stricter guarantee than the mode's. `no acknowledged write is lost` forbids losses that the mode permits.
     `no acknowledged or read write is lost` also protects every write that a read has returned"""
     workload: str = "append"
     """a workload's name, or a mapping with `name`, `clients`, `rate`, `quiet_s` and the workload's own options"""

@@ -142,7 +142,7 @@ def build(
     if validator.valid("faults"):
         _check_expectations(scenario, root["expect"], validator)
     validator.finish()
-    assert system is not None and workload is not None, "only a mistake keeps them from being built"
+    assert system is not None and workload is not None, "a failed build always records an error"
     return scenario, system, workload
 
 
@@ -154,8 +154,8 @@ def dump(scenario: Scenario) -> str:
 def plain(scenario: Scenario, *, mode: bool = True) -> dict[str, Any]:
     """Return the fields of a scenario as they are written in a file.
 
-    If the scenario has a server configuration (`config`), the field `mode` is omitted, because parsing derives it.
-    It is kept only if the argument `mode` is true and a running server has confirmed the configuration.
+    If the scenario has a server configuration (`config`), parsing can derive the mode. The field `mode` is then
+    written only if the argument `mode` is true and a running server has reported its settings.
     """
     workload = {"name": scenario.workload, "clients": scenario.clients, "rate": scenario.rate}
     if scenario.quiet_s:
@@ -370,7 +370,7 @@ def _fault_name(node: YamlNode, validator: Validator) -> str:
 
 def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario: Scenario) -> None:
     if validator.valid("time_limit_s") and step.at_s >= scenario.time_limit_s:
-        message = f"{step.at_s:g} s is not before the clients stop (time_limit_s: {scenario.time_limit_s:g})"
+        message = f"{step.at_s:g} s is too late; it must be below time_limit_s ({scenario.time_limit_s:g})"
         validator.reject(node["at_s"], message)
     if step.until and step.for_s is None:
         validator.reject(node["until"], "needs for_s, the minimum duration of the fault")

@@ -4,8 +4,8 @@ The probe stalls flushes on one set of nodes at a time, and then isolates one se
 alone, and then two replicas, three replicas and so on. This distinguishes a system that waits for any k replicas
 from one that waits for specific replicas, without testing every subset. The `waits` checker analyzes the run.
 
-Each stall ends before any server timeout expires. It begins while the disks are idle. Otherwise a replica could be
-stuck flushing an earlier write, and would appear to wait for a flush before it confirms the next one.
+Each stall ends before any server timeout expires. It begins while the disks are idle, because a replica that is
+stuck flushing an earlier write can delay its confirmations even if it normally confirms writes from memory.
 """
 
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ TIMEOUT_S = 10.0
 """The client timeout. It is long so that a stalled write does not time out, even if ending the stall is slow."""
 
 LEAST_TIMEOUT_S = 2.0
-"""If all server timeouts are below this, they are lengthened. TCP can take 0.6 s to resume after a partition."""
+"""If all server timeouts are below this, they are lengthened so that none expires during a fault."""
 
 _RATE = 60.0
 _ROUNDS = 3

@@ -15,7 +15,7 @@ from harness.api.system import MOST_ADVANCED
 from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
 
 STEP_GAP_S = 0.05
-"""The time between steps that only need to happen in order."""
+"""A short delay that keeps consecutive steps in order."""
 
 BRIEF_S = 0.3
 """The downtime of a node that restarts immediately. It is shorter than any leader lease."""
@@ -131,10 +131,10 @@ def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
 def destroy_primary(
     timing: ScenarioTiming, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
 ) -> Iterator[FaultStep]:
-    """Yield steps that cut the primary's power and erase its disk. It restarts once a new primary accepts writes.
+    """Yield steps that cut the primary's power and erase its disk.
 
-    The caller should heal its other faults at `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted
-    shortly after that time.
+    The node restarts once a new primary accepts writes. The caller should heal its other faults at
+    `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted shortly after that time.
     """
     yield FaultStep(
         fault="power-cut",

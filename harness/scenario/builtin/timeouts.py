@@ -56,7 +56,7 @@ def describe(cluster: Scenario) -> Iterator[str]:
     for timeout in timeouts:
         named = f"{timeout.name} is {timeout.seconds:g} s."
         if timeout in shortened:
-            yield f"{named} The fault scenarios ran with {shortened[timeout]:g} s, so that they outlast it."
+            yield f"{named} Acked shortened it to {shortened[timeout]:g} s for the fault scenarios."
         elif LONGEST_S < timeout.seconds <= NEVER_S and timeout in _timeouts(shorten(cluster)):
             yield f"{named} Acked cannot shorten it, so the fault scenarios waited for it."
         elif timeout.seconds > NEVER_S:
@@ -71,8 +71,8 @@ def _timeouts(cluster: Scenario) -> Sequence[Timeout]:
 def _to_shorten(timeouts: Sequence[Timeout]) -> list[tuple[Timeout, float]]:
     """Return the long timeouts with their new values.
 
-    Servers may depend on how their timeouts compare. The longer of two timeouts therefore remains the longer, and
-    each new value is at least three times as long as any timeout that was short to begin with.
+    Servers may require one timeout to exceed another. The timeouts therefore keep their order, and each new value
+    is at least three times as long as any timeout that was short to begin with.
     """
     staying_s = max((each.seconds for each in timeouts if each.seconds <= LONGEST_S), default=0.0)
     long = [each for each in timeouts if each.unit_s and LONGEST_S < each.seconds <= NEVER_S]

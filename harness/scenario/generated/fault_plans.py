@@ -4,9 +4,9 @@ Each plan uses only a few kinds of fault, because one kind can hide the bugs tha
 testing: Groce and others, 2012). A plan is a list of *steps*, each of which injects one fault. Plans favor faults
 that coincide with each other or with the expiry of a timeout. There are also three special patterns:
 
-- A *lease race* tries to elect a second primary while the first still holds its lease. One replica is partitioned
-  from the primary only. The clients are pausing, so the replica misses no writes and can still win an election.
-  A third node then restarts. If it forgets that it granted the lease, it votes for the replica.
+- A *lease race* tries to elect a second primary while the first still holds its lease. During a pause in the
+  workload, one replica is partitioned from the primary only. It misses no writes and can still win an election.
+  A third node then restarts. If that node forgets that it granted the primary's lease, it votes for the replica.
 - For a real database, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
 - A *chain* is a sequence of steps that wait for events, such as an election.
 """
@@ -36,7 +36,7 @@ GAP_S = 2.5
 """The approximate maximum time between two faults whose timing is unrelated."""
 
 ISOLATION = 0.4
-"""The fraction of plans for a real database that begin with an isolated primary, if a fault can isolate it."""
+"""The fraction of plans for a real database that begin by isolating the primary."""
 
 CHAINED = 0.4
 """The fraction of plans that consist of chains, among those with no lease race or initial isolation."""
@@ -210,7 +210,7 @@ class Planner:
         return replace(step, for_s=round(self._draws.choice(ends_s) - step.at_s + near_s, 3))
 
     def _maybe_reuse_targets(self, step: FaultStep, steps: Sequence[FaultStep]) -> FaultStep:
-        """Sometimes give a step the targets of an earlier step. Otherwise name it for use by later steps."""
+        """Sometimes give `step` the targets of an earlier step. Otherwise give `step` a name for later use."""
         named = [one.bind for one in steps if one.bind is not None and one.at_s <= step.at_s]
         draws = self._draws
         if named and not in_fuzzing()[step.fault].own_target and draws.chance(0.3):
@@ -221,7 +221,7 @@ class Planner:
 
 
 def ordered(steps: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
-    """Sort steps by time and drop unused step names. A target that names no earlier step becomes `primary`."""
+    """Sort steps by time and drop unused step names. An undefined `$name` target becomes `primary`."""
     known: set[str | None] = set()
     plan: list[FaultStep] = []
     for step in sorted(steps, key=lambda step: step.at_s):

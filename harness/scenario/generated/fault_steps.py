@@ -1,7 +1,7 @@
 """Generates individual fault steps for fuzzing, and chains of steps that wait for events.
 
-A *step* injects one fault. A *chain* is a sequence of steps that reaches a state that random timing seldom
-reaches: the primary changes several times, a node fails while it catches up, or all nodes that have a write fail
+A *step* injects one fault. A *chain* is a sequence of steps that creates a situation that is rare with random
+timing: the primary changes several times, a node fails while it catches up, or all nodes that have a write fail
 one after another. A *capability* is a feature of the backend or the system that a fault needs.
 """
 
@@ -177,7 +177,7 @@ class Chains:
             at_s = max(map(ends_at_s, links)) + draws.choice(BRIEF_S)
 
     def _handover(self, removal: FaultStep, successor: str | None) -> list[FaultStep]:
-        """Return `removal`, followed by a promotion. `successor` is ignored if `Timing.careful` is set."""
+        """Return `removal`, followed by the steps of a manual failover."""
         if self._steps.careful and Effect.KILLED in effects(removal.fault):
             return [replace(removal, for_s=FAILOVER_S), careful_promotion(removal.at_s)]
         if self._steps.careful:

@@ -46,7 +46,7 @@ LONG = 0.05
 LONG_FACTOR = 4
 
 REMOVAL = 0.6
-"""The probability that a plan may use a partition, and likewise a crash. Both can cause a failover."""
+"""The probability of adding a partition to a plan's kinds of fault. A crash is added with the same probability."""
 
 REAL_FINAL_CUT = 0.3
 """The fraction of runs on real servers that end with a power cut. In the simulator, every run does."""
@@ -93,7 +93,7 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
 def scenario(
     seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
 ) -> Scenario:
-    """Generate the scenario for a seed. `seen` tests whether an earlier run overlapped a given pair of faults."""
+    """Generate the scenario for a seed. `seen` is passed to `Planner.plan`."""
     draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
@@ -189,8 +189,8 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
     scale = 1.0 if plugins.implements(system, System.draw_setup) else max(1.0, max(timeouts_s) / PLANNED_S)
     methods = (each for kind in in_fuzzing() for each in needs(kind).values() if not isinstance(each, type))
     lacking = tuple(each.__name__ for each in methods if not plugins.implements(system, each))
-    # Promoting a stale replica loses writes even in a correct system. Acked can tell such a loss from a bug only
-    # if the nodes report what they stored. Otherwise the plan always promotes the most advanced replica.
+    # Promoting a stale replica loses writes even in a correct system. If the nodes do not report what they stored,
+    # Acked cannot tell such a loss from a bug, so the plan always promotes the most advanced replica.
     return Timing(
         timeouts_s=timeouts_s,
         scale=scale,

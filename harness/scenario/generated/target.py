@@ -44,8 +44,8 @@ def fuzz_target(
 ) -> FuzzTarget:
     """Return the fuzz target for the user's options; raises UsageError for an unknown name.
 
-    `bug` names a bug that was planted in the system on purpose. Unless `no_hints` is set, `modes` and `faults`
-    default to those that expose the bug. Otherwise all supported modes are used. `changes` come from `--set`.
+    `bug` names a bug that was planted in the system on purpose. `modes` and `faults` then default to those that
+    expose the bug, unless `no_hints` is set. `changes` come from `--set`.
     """
     if no_hints and bug is None:
         raise UsageError("--no-hints needs --bug. Run `acked list bugs` to see all planted bugs.")

@@ -63,7 +63,7 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
 
     `calls` is a list of `{at: seconds, by: client, f: …, args: […], node: n1}`, where `node` is optional. The run
     lasts at least `until` seconds. `of` names a base workload such as `append`, and `with` gives its options. The
-    base workload defines what the operations mean. It also supplies the writes for Acked's availability checks.
+    base workload defines what the operations mean.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -79,14 +79,14 @@ class script(StandardWorkload):  # noqa: N801 - named as in scenarios
                 continue
             if isinstance(self._base, bank):
                 if not self._base.knows(call.invocation.args[0]):
-                    raise SettingError("calls", f"calls.{place} is neither a transfer nor an audit of bank")
+                    raise SettingError("calls", f"calls.{place} is neither a transfer nor an audit")
             elif any(f == "increment" for f, _ in _written(call.invocation)):
-                raise SettingError("calls", "a transaction can increment a counter only in a script of bank")
+                raise SettingError("calls", "a transaction can increment a counter only with `of: bank`")
         self.operations = tuple(dict.fromkeys(call.invocation.f for call in self._calls))
         self.least_clients = 1 + max((call.by for call in self._calls), default=0)
 
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:
-        """Return the writes for Acked's availability checks, followed by the listed operations."""
+        """Return the writes that Acked uses to check that the system is up, and then the listed operations."""
         base = self._base.generator(nodes, seed=seed)
         own, _ = reserve(self._base, base, RESERVED)
         taken = {element for write in own for element in self._base.writes(write)}

@@ -2,7 +2,7 @@
 
 Every write stores a value that is unique within the run. The *final reads*, which Acked performs after healing all
 faults, therefore show whether each write survived. Increments are the only exception: a checker can only verify
-that each counter is within bounds. Every transaction that writes also appends a unique value to a list.
+that each counter is within bounds.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -301,8 +301,8 @@ class bank(StandardWorkload):  # noqa: N801 - named as in scenarios
     """Transfers money between accounts, and reads all balances.
 
     The accounts start at 0 and may be overdrawn, so their total is always 0. A transfer also appends its id to a
-    list that belongs to the paying account. An *audit* is a transaction that reads all balances, and `audits` is
-    the fraction of such transactions. After `length` transfers, a new set of accounts (a new bank) is used.
+    list that belongs to the paying account. An *audit* reads all balances, and `audits` is the fraction of
+    transactions that are audits. After `length` transfers, a new set of accounts (a new bank) is used.
     """
 
     needed_checker = "transfers"

@@ -353,7 +353,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
     ),
     "a fault after the end": (
         "name: x\nmode: async\ntime_limit_s: 4\nfaults:\n  - {kill: {}, at_s: 4}\n",
-        ["s.yaml:5:22: faults.0.at_s: 4 s is not before the clients stop (time_limit_s: 4)"],
+        ["s.yaml:5:22: faults.0.at_s: 4 s is too late; it must be below time_limit_s (4)"],
     ),
     "a fault for no time": (
         "name: x\nmode: async\nfaults:\n  - {kill: {}, at_s: 1, for_s: 0}\n",
@@ -569,7 +569,7 @@ SET_WRONG = {
         "--set faults.first.at_s=1: faults.first.at_s: 'first' is not an index of this list; allowed: 0 to 2"
     ],
     "faults.0.at_s=9": [
-        "--set faults.0.at_s=9: faults.0.at_s: 9 s is not before the clients stop (time_limit_s: 6)",
+        "--set faults.0.at_s=9: faults.0.at_s: 9 s is too late; it must be below time_limit_s (6)",
     ],
     "nodes.first=1": ["--set nodes.first=1: nodes.first: there is no 'first' in 3"],
     "settings.kk=1": [

@@ -92,7 +92,7 @@ def write(f, key, value):
         ({"calls": [{"at": 1, "f": "get", "args": ["k"], "node": 1}]}, "calls.0: node must be a string"),
         (
             {"of": "mixed", "calls": [{"at": 1, "f": "txn", "args": [[["increment", "k", 1]]]}]},
-            "only in a script of bank",
+            "only with `of: bank`",
         ),
         (
             {"of": "bank", "calls": [{"at": 1, "f": "txn", "args": [[["get", "counter-0-0", None]]]}]},

@@ -23,7 +23,7 @@ _HIDDEN = [Path("/", directory) for directory in ("run", "dev/shm", "proc")]
 def adapt() -> None:
     """Raise the open-file limit, and make the umask allow the owner full access to new files.
 
-    Also unset TMPDIR if it is below a directory such as /run, which local nodes replace with private mounts.
+    Also unset TMPDIR if it is below a directory such as /run, which nodes on the local backend cannot see.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
@@ -49,7 +49,7 @@ def find_hiding_directory(path: Path | str) -> Path | None:
 
 
 def find_clash() -> str | None:
-    """Return a one-line error with a fix if another module shadows one of Acked's packages, and otherwise None."""
+    """Return an error message if another module shadows one of Acked's packages. Otherwise, return None."""
     home = os.path.realpath(f"{__file__}/../..")
     for name in ("nodes", "checkers", "faults"):
         spec = importlib.util.find_spec(name)

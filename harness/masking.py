@@ -30,7 +30,7 @@ _NAME = r"""(?<!ask-)(?<!ask-sudo-)(?<!\bno-)(?<!cluster-)(?<!fencing[-_ ])(?P<n
       | requirepass | (?:master|primary)auth | (?:access|account|api|auth|encryption|private)[-_.]?key | filekey
       | (?<![a-z])(?:pass|pwd|auth) | (?-i:Pass|Pwd) )
     s? (?: [-_.]?(?:cmd|command|hash|id|key|new|old|value|\d+) )? )"""
-"""Matches the end of a secret's name. It matches `ssl_passphrase_command`, but not `password_encryption`."""
+"""Matches how the names of secret settings end, as in `ssl_passphrase_command` but not `password_encryption`."""
 
 _QUOTED = r""" "(?:\\[^\0]|[^"\\\0])*" | '(?:\\[^\0]|''|[^'\\\0])*' """
 _WORD = rf"(?:{_QUOTED}|[^\s\0]+)"
@@ -61,7 +61,7 @@ _PLACES = {
     ),
     "curl|etcdctl": (rf"\b(?:curl|etcdctl){_LATER}(?:-u|--user)[ \0=][^\s\0:]+:(?P<value>[^\s\0]+)",),
 }
-"""Patterns that locate a secret in a line. For speed, each group is tried only on lines that match its dictionary
+"""Patterns that locate a secret in a line. For speed, a pattern is tried only on lines that match its dictionary
 key. A list of command-line arguments is matched as one line, with a NUL before each argument."""
 
 _SWITCH = re.compile(r"\**|on|off|yes|no|true|false|none|null|empty|exhausted|expired|denied", re.IGNORECASE)
@@ -137,7 +137,7 @@ def _secrets_in(record: object) -> list[str]:
 
 
 def _spellings(secret: str) -> Iterator[str]:
-    """Yield a secret and its escaped forms. If it has several words, as a command does, yield the unusual ones."""
+    """Yield a secret, its escaped forms, and each word in it that cannot be mistaken for ordinary text."""
     yield from (secret, unquote(secret), quote(secret, safe="", errors="replace"), repr(secret)[1:-1])
     yield from (json.dumps(secret)[1:-1], secret.replace("'", "''"))
     words = map(_unquoted, secret.split())
@@ -148,7 +148,7 @@ def _is_secret(name: str, value: str) -> bool:
     name, value = name.lower(), _unquoted(value).rstrip(").,")
     count = value.isdigit() and name.endswith(("tokens", "passwords", "secrets"))
     method = value in _METHODS and name.endswith(("auth", "token"))
-    # The values in `Configuration.left_out` are only file names and line numbers.
+    # The values in `Configuration.left_out` are file names and line numbers, not secrets.
     origin = ".left_out." in name
     return not (count or method or origin or _SWITCH.fullmatch(value))
 

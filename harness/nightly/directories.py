@@ -125,6 +125,6 @@ def _unfinished(root: Path, new: BatchRecord) -> str | None:
 
 
 def _new_name(root: Path, now: datetime) -> str:
-    """Return an unused name. It includes the time of day, because seeds are derived from it and must vary."""
+    """Return an unused name that includes the time of day. The run's seeds are derived from this name."""
     names = (f"{now + timedelta(seconds=later):%Y%m%dT%H%M%SZ}" for later in itertools.count())
     return next(name for name in names if not (root / name).exists())

@@ -1,7 +1,7 @@
 """Accumulates the history of nightly runs: the open findings, and the latest state of each test case.
 
-A *finding* is a violation, identified by a *key* that names its root cause. It stays *open* until a later nightly
-run reruns the seed that showed it, and it does not recur. A *known* finding is one that the user has accepted.
+A *finding* is a violation, identified by a *key* that names its root cause. A finding stays *open* until a later
+nightly run repeats the failing seed and no longer finds it. A *known* finding is one that the user has accepted.
 """
 
 import itertools
@@ -29,7 +29,7 @@ class OpenFinding(Struct, frozen=True, kw_only=True):
     """A finding that is still open in one test case."""
 
     seed: int
-    """A seed that showed the finding. If any such seed lost writes, it is one of those."""
+    """A seed that showed the finding. Seeds that lost writes are preferred."""
     loses: bool
     since: str
     """The name of the nightly run that first showed the finding."""
@@ -102,7 +102,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
         }
 
     def may_wait(self, test_case: str) -> bool:
-        """Return whether a test case may skip a night: it has no open finding, and its last result was fine."""
+        """Return whether a test case may skip a night, given its open findings and its last result."""
         wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
         return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
 

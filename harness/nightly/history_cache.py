@@ -28,7 +28,7 @@ FILE = ".earlier.msgpack.z"
 
 
 class _Entry(Struct, frozen=True, kw_only=True):
-    """One nightly run's results, its column on the HTML history page, and its runs that are still on disk."""
+    """The cached summary of one nightly run. `kept` lists the runs of test cases that are still on disk."""
 
     history: NightlyHistory
     column: NightlyRunColumn
@@ -40,7 +40,7 @@ def recall_and_prune(
 ) -> tuple[NightlyHistory, Pruner]:
     """Delete expired results. Return the combined history of the earlier nightly runs, and the `Pruner` used.
 
-    `nightly_runs` lists the earlier directories, then the current one. The caller must have locked their parent.
+    `nightly_runs` lists the earlier directories, then the current one. The results directory must be locked.
     """
     *before, current = nightly_runs
     root, earlier, entries = current.parent, NightlyHistory(), {}

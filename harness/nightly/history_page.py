@@ -51,7 +51,7 @@ class NightlyRunColumn(Struct, frozen=True, kw_only=True):
 
 
 class _NightlyRun(NamedTuple):
-    """A nightly run on the page. `unresolved` has the violations not yet fixed or accepted when it ended."""
+    """A nightly run on the page. `unresolved` lists the violations that were neither fixed nor accepted then."""
 
     directory: Path
     history: NightlyHistory

@@ -102,7 +102,7 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 
     @property
     def tally(self) -> str:
-        """The totals as a phrase. They mix different systems, so no statistical bound is derived from them."""
+        """The totals as a phrase."""
         return f"{self.lost:,} of {self.writes:,} writes lost over {plural(self.failovers, 'failover')}"
 
 
@@ -119,7 +119,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         *_not_repeated(test_cases, after),
         *_untested_systems(nightly_run, test_cases),
         *(
-            f"the last nightly run is damaged, so a failing seed may be missing: {each}"
+            f"the last nightly run is damaged, so a failing seed may be missing from this run: {each}"
             for each in before.damaged
         ),
     )
@@ -176,7 +176,7 @@ def _test_case(
 
 
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
-    """Mark a test case as WAITING if it runs in rotation with others and it was not its turn."""
+    """Mark a test case as WAITING if its plan entry sets `rotate` and other test cases ran instead."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
     turning = {
         test_case.rotation for test_case in test_cases if test_case.runs and test_case.state not in unmade

@@ -57,7 +57,7 @@ class RecordedEvents(NamedTuple):
     events: tuple[NodeEvent, ...] = ()
     """The events in time order. Empty unless `complete` is true."""
     clock_error_ns: int = 0
-    """The maximum error when the converted times of two nodes are compared."""
+    """The maximum error in the time between two events on different nodes."""
     complete: bool = False
     """False if the system reports no events, or if a file reached its size limit."""
     cut_ns: int | None = None
@@ -203,14 +203,14 @@ def _of_node(directory: Path, node: str, system: System, origin: Origin) -> Reco
 DRIFT_PPM = 600
 """The maximum difference in speed between two clocks. NTP slews by up to 500 ppm, and quartz drifts by 50."""
 _NEAREST = 8
-"""How many samples before and after an event are considered for converting its time. There is one per second."""
+"""How many samples before and after an event are considered for converting its time."""
 
 
 class Alignment:
     """Converts a machine's clock readings during one boot to the harness's time. Requires at least one sample."""
 
     def __init__(self, samples: Sequence[ClockSample]) -> None:
-        assert samples, "a clock that was never compared cannot be aligned"
+        assert samples, "at least one clock sample is required"
         self._samples = sorted(samples, key=lambda sample: sample.at_ns + sample.ahead_ns)
         self._shown_ns = [sample.at_ns + sample.ahead_ns for sample in self._samples]
 

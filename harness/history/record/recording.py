@@ -64,7 +64,7 @@ class Recording:
 
     @cached_property
     def mask(self) -> Mask:
-        """A `Mask` that hides secrets in text. It also knows the scenario's secrets, if that file is readable."""
+        """A `Mask` that hides secrets in text, including the scenario's secrets if the scenario is readable."""
         try:
             return Mask(self.scenario)
         except (UsageError, DamagedError):

@@ -23,7 +23,7 @@ Ids = Annotated[str, Meta(pattern=r"^([0-9]{1,19}([,-][0-9]{1,19})*)?$")]
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
-    """A group of findings with the same cause. The verdict `passed` marks a loss that the guarantees permit."""
+    """A group of findings with the same cause. The verdict is `passed` if the findings are permitted losses."""
 
     verdict: Verdict
     checker: str
@@ -48,7 +48,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
     lost: Ids = ""
     """The acknowledged writes that were lost through this cause."""
     lost_write: int | None = None
-    """The id of one lost write. It differs from `operation` if the explanation is about a write that survived."""
+    """The id of one of the writes in `lost`. It may differ from `operation`."""
     lost_ns: Int64 | None = None
     """When the loss of `lost_write` became certain."""
 
@@ -143,7 +143,7 @@ class FaultTally(Struct, frozen=True, kw_only=True):
     unproved: tuple[str, ...] = ()
     """The faults for which there is no evidence that they took effect, or none that they were healed."""
     waited: bool = False
-    """True if a promotion was omitted because no replica was safe to promote. The lists above exclude it."""
+    """True if a `promote` step found no replica that was safe to promote. The step does not count as skipped."""
 
 
 class PreconditionResult(Struct, frozen=True, kw_only=True):
@@ -154,7 +154,7 @@ class PreconditionResult(Struct, frozen=True, kw_only=True):
     met: bool
     text: str
     applies: bool = True
-    """False if the system cannot meet the precondition, so that the scenario is not applicable to it."""
+    """False if the system cannot meet the precondition. The scenario is then not applicable."""
     waited_s: float | None = None
     """How long clients kept sending writes to a primary that was affected by a fault."""
     gave_up_s: float | None = None
@@ -198,8 +198,8 @@ class RunResult(Struct, frozen=True, kw_only=True):
     """The longest outage after the first fault, in seconds. None if there was no outage, or if one never ended."""
     outages: tuple[Outage, ...] = ()
     failovers: int = 0
-    """The number of failovers that tested durability. A failover counts if the old primary acknowledged writes
-    until the fault and never became primary again, and the final state was read from its successor."""
+    """The number of failovers that tested durability. The old primary must have acknowledged writes until the
+    fault and never become primary again. The final state must have been read from its successor."""
     latency: Latency = Latency()
     saturation: Saturation | None = None
     """None if the harness never limited the rate of operations. Always None in a simulation."""

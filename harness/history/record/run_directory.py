@@ -64,7 +64,7 @@ MACHINES = "machines"
 
 PACKAGES = ("click", "jinja2", "msgspec", "networkx", "numpy", "pyyaml", "rich", "uvloop")
 
-ELSEWHERE = "; name another place with --results"
+ELSEWHERE = "; choose another directory with --results"
 
 
 class RunInfo(Struct, frozen=True, kw_only=True):
@@ -105,7 +105,7 @@ def create(root: Path, name: str, seed: int, now: datetime) -> Path:
 
 def create_exactly(directory: Path) -> Path:
     """Like `create`, but use `directory` itself. Raises UsageError if it is not empty."""
-    with explain_write_errors(directory, "; name another place with --directory"):
+    with explain_write_errors(directory, "; choose another --directory"):
         directory.mkdir(parents=True, exist_ok=True)
         if any(directory.iterdir()):
             raise UsageError(f"{directory}: not empty; a run needs a directory of its own")
@@ -163,7 +163,7 @@ def find(run: Path) -> Path:
 
 
 def refuse_old_format(directory: Path) -> None:
-    """Raise UsageError if Acked 0.3 recorded the directory, so that this release never modifies it."""
+    """Raise UsageError if Acked 0.3 created the directory. This release must not modify it."""
     if any(directory.glob("shard-*-of-*.json")) or _has_old_scenario(directory / SCENARIO_FILE):
         raise UsageError(
             f"{directory}: Acked 0.3 recorded this directory, and this release cannot read it. "
@@ -237,13 +237,13 @@ def _unique(root: Path, stem: str) -> Path:
         with contextlib.suppress(FileExistsError):
             directory.mkdir()
             return directory
-    raise UsageError(f"{root}: too many runs are already named {stem}; name another place with --results")
+    raise UsageError(f"{root}: too many runs are already named {stem}; choose another --results")
 
 
 def _refuse_real_latest(root: Path) -> None:
     latest = root / LATEST
     if latest.exists() and not latest.is_symlink():
-        raise UsageError(f"{latest}: not a link to the latest run; move it or name another --results")
+        raise UsageError(f"{latest}: not a link to the latest run; move it or choose another --results")
 
 
 def _distribution() -> str:

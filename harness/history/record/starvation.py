@@ -21,7 +21,7 @@ from harness.history.recorder import LineFile
 FILE = "starvation.jsonl"
 
 LATE_S = 0.25
-"""The host counts as starved if the harness's event loop runs this late. Nodes have timeouts of similar length."""
+"""The host counts as starved if the harness's event loop is delayed by at least this many seconds."""
 
 WAITING = 0.9
 """The host also counts as starved if at least one process is waiting for a CPU for this fraction of the time."""
@@ -50,7 +50,7 @@ class CpuPressure:
         self.share(1.0)
 
     def share(self, seconds: float) -> float:
-        """Return the fraction of time in which some process waited for a CPU since the last call, `seconds` ago.
+        """Return the fraction of time in which a process waited for a CPU. `seconds` is the time between calls.
 
         If the kernel lacks pressure information, return 1 if more processes are runnable than there are CPUs.
         """

@@ -52,7 +52,7 @@ class CheckLine(Struct, frozen=True, kw_only=True):
 
 
 class FirstAttempt(Struct, frozen=True, kw_only=True):
-    """The first attempt of a run that was retried. If the host was short of CPU time, `starved` describes that."""
+    """The first attempt of a run that was retried. `starved` describes any shortage of CPU time on the host."""
 
     verdict: Verdict
     why: str
@@ -90,7 +90,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     server: ServerOrigin | None = None
     settings: tuple[ServerSetting, ...] = ()
     fault: str | None = None
-    """For a run of `acked verify`: the name of its fault scenario, or of its single fault."""
+    """For a run of `acked verify`: the name of the fault scenario or fault that it tested."""
     variant: str = ""
     verdict: Verdict
     headline: str = ""

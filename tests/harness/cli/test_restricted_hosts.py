@@ -45,11 +45,15 @@ def failed_checks(host: str, directory: Path, *, can_verify: bool) -> dict[str, 
 @pytest.mark.parametrize(
     ("what", "host", "fix"),
     [
-        ("results", "mkdir -p ro; mount -t tmpfs -o ro ro ro; cd ro", "name another place with --results"),
+        (
+            "results",
+            "mkdir -p ro; mount -t tmpfs -o ro ro ro; cd ro",
+            "choose another directory with --results",
+        ),
         (
             "results",
             "mkdir -p full; mount -t tmpfs -o size=64k full full; cd full",
-            "name another place with --results",
+            "choose another directory with --results",
         ),
         (
             "installation",

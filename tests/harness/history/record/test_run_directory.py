@@ -62,7 +62,7 @@ def test_a_real_directory_called_latest_is_left_alone(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
         run_directory.create(tmp_path, "kill", 7, NOW)
     assert str(caught.value) == (
-        f"{tmp_path}/latest: not a link to the latest run; move it or name another --results"
+        f"{tmp_path}/latest: not a link to the latest run; move it or choose another --results"
     )
     assert [path.name for path in tmp_path.iterdir()] == ["latest"]
 
@@ -116,7 +116,7 @@ def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
         run_directory.create(tmp_path / "file" / "runs", "kill", 7, NOW)
     assert str(caught.value) == (
-        f"{tmp_path}/file/runs: cannot be written: Not a directory; name another place with --results"
+        f"{tmp_path}/file/runs: cannot be written: Not a directory; choose another directory with --results"
     )
 
 

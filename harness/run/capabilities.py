@@ -20,8 +20,8 @@ from harness.scenario.scenario import NOTHING, FaultStep
 BUILT_IN: Mapping[Capability, str] = {
     capabilities.Killable: "machines whose processes can be killed",
     capabilities.NamedProcesses: "machines on which a single process can be killed",
-    capabilities.Pausable: "machines whose processes can be stopped",
-    capabilities.PowerControl: "machines that can lose their power",
+    capabilities.Pausable: "machines whose processes can be paused",
+    capabilities.PowerControl: "machines that can lose power",
     capabilities.WipeableDisk: "machines that can lose their disk",
     capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",

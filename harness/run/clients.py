@@ -30,12 +30,12 @@ FIRST_BACKOFF_S = 0.002
 LONGEST_BACKOFF_S = 0.05
 
 ASK_AGAIN_S = 0.001
-"""A generator can make a worker wait for the others. After one of them advances, it retries after this delay."""
+"""A worker that waits for other workers polls the generator again this long after any of them makes progress."""
 
 PINNED_EVERY = 4
 """A fault can pin clients to a node, so that they keep writing to it after a failover.
 
-In each group of this many workers, one then writes to the pinned node, and another writes to the new primary.
+In each group of this many workers, one worker writes to that node, and another writes to the new primary.
 """
 
 GRACE_S = 1.0
@@ -148,7 +148,7 @@ class ClientRunner:
         steered = pins and turn % PINNED_EVERY <= 1
         if not steered or invocation.node or not self._run.workload.writes(invocation):
             return invocation
-        # Send some writes to the new primary, because the clients might not leave an old one that still answers.
+        # Send some writes to the new primary, because clients might keep using the old primary while it answers.
         if turn % PINNED_EVERY:
             return replace(invocation, node=self._successor({pin.node for pin in pins}))
         pin = min(pins, key=lambda each: each.writes)
@@ -230,7 +230,7 @@ BUSY = 0.9
 """The clients' thread is saturated if it is running or runnable for this fraction of a measurement window."""
 
 REACHED = 0.9
-"""The clients count as keeping up if they make this fraction of the calls that the requested rate implies."""
+"""The clients count as keeping up if they reach this fraction of the requested rate."""
 
 LEAST_WINDOWS = 3
 """Saturation is reported only after this many saturated windows, so that a brief load spike is ignored."""

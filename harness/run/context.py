@@ -97,12 +97,11 @@ class Traffic:
                 self.allowed.set()
 
     async def wait_until_overdue(self, at_most_s: float) -> None:
-        """Wait until the first write after the last pause is overdue, whether or not it has returned."""
+        """Wait for the first write after the last pause, and then for `OVERDUE` times the median write latency."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(at_most_s):
                 await self._wrote.wait()
-                # Use several short sleeps. If the host froze, one long sleep could end before the write had any
-                # time to complete.
+                # Use several short sleeps, so that a freeze of the host cannot use up the whole wait.
                 for _ in range(OVERDUE):
                     await asyncio.sleep(self._usual_s)
 
@@ -171,7 +170,7 @@ class RunContext:
         self.simulated = isinstance(self.cluster, HasSimulatedTime)
         self.patience_s = self.cluster.patience_s
         self.watchdog = Watchdog(self.patience_s)
-        if not self.simulated:  # the watchdog's extra tasks would change the history that a seed produces
+        if not self.simulated:  # in a simulation, extra tasks would change the run's history
             self.watchdog.guard(self.system)
         time = self.cluster.time if isinstance(self.cluster, HasSimulatedTime) else HOST_TIME
         self.clock = Clock(Origin.now(time), time)
@@ -217,7 +216,7 @@ class RunContext:
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""
         self.spool, origin = spool, self.clock.origin
-        # Limit the size of the nodes' event logs only if status is polled, so that the checkers have a fallback.
+        # Limit the size of the nodes' event logs only if the checkers can use status samples instead.
         machines = tuple(self.cluster.machines)
         self.evidence.start(
             spool, self.directory, machines, origin, exact=self.simulated, limited=self.observed

@@ -2,8 +2,8 @@
 
 A node may reply that the data does not exist, for example because its table is gone. However, a misconfigured
 client would get the same reply. Such a reply is therefore recorded as an empty read only if the node repeats it
-for each key and `proven` is true. `proven` means that the client is known to be configured correctly, for example
-because an earlier read found data.
+for each key and the client is known to work (the parameter `proven`), for example because an earlier read found
+data.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ async def read(run: RunContext) -> None:
     state = run.state
     with run.phase("read"):
         keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
-        # If recovery failed because the primary's data is missing, the client is not to blame: it wrote earlier.
+        # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
         proven = proven or (state.recovered is False and state.final_primary is not None)
         reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
         failures = await run.with_grace(reads)

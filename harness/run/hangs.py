@@ -41,7 +41,7 @@ class Watchdog:
         self._cancelled: dict[asyncio.Future[Any], str] = {}
 
     def guard(self, system: System) -> None:
-        """Wrap the adapter's public async methods in `call`, except for `route`, which is monitored elsewhere."""
+        """Wrap the adapter's public async methods, except `route`, in `call`."""
         for name, function in inspect.getmembers(type(system), inspect.iscoroutinefunction):
             if not name.startswith("_") and name != "route" and function is not vars(System).get(name):
                 method = getattr(system, name)
@@ -86,9 +86,9 @@ async def check_status_timeouts(
 ) -> None:
     """Raise PluginError if a bug in the adapter makes its `status` method keep timing out. May kill servers.
 
-    A timeout is the adapter's bug if the node is in `readable`, which means that a new client could read from it.
-    The same is true if `status` still times out after the server is killed, because a connection to a killed
-    server fails immediately.
+    The adapter is at fault if a new client could read from the node (`readable` lists these nodes). It is also at
+    fault if `status` still times out after the server is killed, because a connection to a killed server fails
+    immediately.
     """
     silent = await together(_keeps_timing_out(system, node) for node in nodes)
     for node in itertools.compress(nodes, silent):
@@ -101,7 +101,7 @@ async def check_status_timeouts(
             and await machine.kill()
             and await _keeps_timing_out(system, node)
         ):
-            although = "Acked has killed the server, which closes its connections"
+            although = "Acked has killed the server"
         else:
             continue
         raise PluginError(

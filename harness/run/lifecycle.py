@@ -1,7 +1,7 @@
 """Executes a run by calling its phases in order: up, start, run, heal, recover, read, logs, check, down.
 
-A scenario can request a final power cut. In that case, if the run has passed up to the end of the `read` phase,
-all nodes lose power, and the phases `recover` and `read` are repeated.
+A scenario can request a final power cut. In that case, if all checks pass after the `read` phase, all nodes lose
+power, and the phases `recover` and `read` are repeated.
 
 Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
 first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
@@ -162,8 +162,8 @@ async def _recover_and_read(run: RunContext) -> None:
 async def _passes_so_far(run: RunContext) -> bool:
     """Return whether the run would pass if it ended now.
 
-    The final power cut is skipped otherwise, because it could hide a violation: a write that was already lost
-    might be attributed to the power cut, and a stuck node would be restarted.
+    If it would not, the final power cut is skipped, because it could hide a violation: a write that was already
+    lost might be attributed to the power cut, and a stuck node would be restarted.
     """
     if run.interrupts.stop.is_set() or run.state.error:
         return False
@@ -214,7 +214,7 @@ def _recording_errors(run: RunContext) -> Iterator[None]:
 
 @contextlib.asynccontextmanager
 async def _watching(run: RunContext, spool: Spool) -> AsyncIterator[None]:
-    """Run background tasks that sample node status, detect CPU starvation, and act as a human operator would."""
+    """Run background tasks that sample node status, detect CPU starvation, and simulate an on-call operator."""
     preconditions = (each for step in run.scenario.faults for each in (*step.before, *step.during))
     if not (run.observed or any(each.sampled for each in preconditions)):
         yield

@@ -102,7 +102,7 @@ class FaultSchedule:
                 await self._injected[id_].wait()
 
     async def reach(self, at_s: float) -> None:
-        """Wait for the injections planned before `at_s`. With `StepOrder`, also wait for the heals before it."""
+        """Wait for the injections planned before `at_s`. With `StepOrder`, also wait for heals before `at_s`."""
         await (self._order.reach(at_s) if self._in_order else self.wait_for_faults(due_by_s=at_s))
 
     async def heal_all(self) -> None:
@@ -144,7 +144,7 @@ class FaultSchedule:
             from_ns=self.clock.now_ns(),
         )
         if ended:
-            self.log.record(_never_injected(blank, "the run ended before it was due"))
+            self.log.record(_never_injected(blank, "the run ended before the fault was due"))
             return
         try:
             await self._await_preconditions(step.before, step, blank)
@@ -322,7 +322,7 @@ def _note_miss(injection: Injection, step: FaultStep, condition: Condition | Non
 
 
 def _describe_miss(step: FaultStep, condition: Condition | None) -> str:
-    assert condition is not None, "only a wait for a condition can run out"
+    assert condition is not None, "a wait without a condition cannot time out"
     return f"{_MISSED[condition]} within {step.wait_s or WAIT_S:g} s"
 
 
@@ -331,7 +331,7 @@ def _never_injected(injection: Injection, why: str) -> Injection:
 
 
 def _heal_at_s(step: FaultStep) -> float:
-    """Return when to heal a step's fault. It is slightly early, to precede an injection planned for that time."""
+    """Return a time just before the fault's planned end, so that a heal precedes a simultaneous injection."""
     return max(step.at_s, round(step.at_s + (step.for_s or 0), 6) - 1e-7)
 
 
@@ -371,7 +371,7 @@ class StepOrder:
         self._origin_s = self._loop.time() - now_s
 
     async def reach(self, at_s: float) -> None:
-        """Wait until all actions planned before `at_s` have ended, and then until `at_s` plus their delay."""
+        """Wait for all actions planned before `at_s`, and then until `at_s`. Late actions postpone that time."""
         for action, planned_s in self._moments.items():
             if planned_s < at_s:
                 await self._ended[action].wait()

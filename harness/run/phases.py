@@ -1,4 +1,4 @@
-"""The phases of a run, with one function for each. Two more are in the modules `recovery` and `final_reads`."""
+"""One function for each phase of a run. The phases `recover` and `read` are in `recovery` and `final_reads`."""
 
 import asyncio
 import contextlib
@@ -43,7 +43,7 @@ def check_capabilities(run: RunContext) -> bool:
     )
     if run.final_plan and plugins.implements(run.system, System.open_copy):
         run.state.skipped = (
-            f"final_power_cut must read from running replicas, which {run.system.name} does not support"
+            f"final_power_cut needs reads from running replicas, which {run.system.name} does not support"
         )
     return run.state.skipped is None
 

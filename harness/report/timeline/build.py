@@ -181,7 +181,7 @@ def _timeline(
 
 
 def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
-    """Return a lane of markers: one per event that led to the first violation, and one per other violation."""
+    """Return a lane that marks the events that led to the first violation. It also marks the other violations."""
     pins = []
     for place, cause in enumerate(causes[:MOST_PINS]):
         timed = [
@@ -235,7 +235,7 @@ def samples(
 
 
 class _Logs:
-    """Tracks the role of each node, and how much of the newest primary's log the node has."""
+    """Tracks each node's role, and its position in the log of the most recently elected primary."""
 
     def __init__(self, holders: Sequence[str]) -> None:
         self.states: dict[str, tuple[Role, int, bool]] = {}
@@ -244,7 +244,7 @@ class _Logs:
         """The last applied offset of each node. A node that reports none is assumed to apply entries at once."""
         self._epoch = self._inherited = 0
         self._written: list[tuple[int, int]] = []
-        """(offset, time) pairs that record when an offset of the newest primary's log first reached any node."""
+        """(offset, time) pairs that record when each offset of the primary's log was first stored on any node."""
 
     def apply(self, event: events.NodeEvent) -> bool:
         """Process an event, and return whether it changed the node's role, epoch or degraded flag."""
@@ -277,7 +277,7 @@ class _Logs:
         return self.states[event.node] != before
 
     def sample(self, at_ns: int, node: str) -> StatusSample:
-        """Return a node's status. Its lag is how much older its first missing entry is than the newest entry.
+        """Return a node's status. Its lag is the time between its first missing entry and the newest entry.
 
         An entry that the node has stored but not applied counts as missing once another node has applied it.
         """

@@ -122,8 +122,8 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
-    # A "deleted" label lasts until the node's state next changes. A node enters a new epoch right after every
-    # deletion, so that change is ignored. Otherwise the label would disappear at once.
+    # A "deleted" label lasts until the node's state next changes. Ignore the change of epoch that follows every
+    # deletion, because it would end the label at once.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
     changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (
@@ -241,7 +241,7 @@ def _moment(at_ns: int, text: str, *, severe: bool) -> TrackSpan:
 
 
 def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
-    """Flatten overlapping periods into one sequence. The most severe condition wins, and then the first listed."""
+    """Flatten overlapping periods into one sequence that shows the most severe condition at each time."""
     edges = sorted((at_ns, number) for number, p in enumerate(periods) for at_ns in (p.from_ns, p.until_ns))
     active, states = set[int](), []
     for at_ns, together in groupby(edges, key=lambda edge: edge[0]):
@@ -276,7 +276,7 @@ class LagLines(Struct, frozen=True, kw_only=True):
 def lag_lines(
     samples: Sequence[StatusSample], lanes: Mapping[str, Track], start_ns: int, end_ns: int
 ) -> LagLines | None:
-    """Return the lag lines, or None if no lag is known. Long runs are downsampled to the maximum per interval."""
+    """Return the lag lines, or None if no lag is known. Downsampling keeps the highest lag of each interval."""
     measured = [sample for sample in samples if start_ns <= sample.at_ns <= end_ns and sample.node in lanes]
     times = sorted({sample.at_ns for sample in measured})
     times = times[:: -1 - len(times) // MOST_TIMES][::-1]

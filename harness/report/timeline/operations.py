@@ -110,7 +110,7 @@ def select_detailed(
 
 
 def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
-    """Return all operation indices, sorted by distance from the nearest given time, counted in operations."""
+    """Sort the operation indices by how many operations lie between each one and the nearest given time."""
     by_time, places = np.argsort(plotted.at_ns, kind="stable"), np.arange(len(plotted.at_ns))
     moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
     after = np.searchsorted(moments, places)
@@ -119,7 +119,7 @@ def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
 
 
 def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, int, bytes]:
-    """Build a histogram of the operations not in `without`, with the shortest time slices that fit the size limit.
+    """Build a histogram that excludes the indices `without`. Time slices are as short as the size limit allows.
 
     Returns the start of the first slice, the slice length (a power of ten), and a zlib-compressed table. The table
     has four 32-bit columns: the number of slices since the previous row, the `series`, the latency level (0 for no

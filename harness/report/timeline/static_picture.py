@@ -70,7 +70,7 @@ class Panel(Struct, frozen=True, kw_only=True):
 
 
 def rates(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
-    """Return the stacked throughput, as one CSS polygon for each outcome, the tallest first."""
+    """Return the stacked throughput chart, with one CSS polygon for each outcome."""
     edges = _edges(axis, len(plotted.at_ns))
     counts = np.array([np.histogram(plotted.at_ns[plotted.layer == n], edges)[0] for n in range(len(LAYERS))])
     unit = 1e9 / edges.step
@@ -93,7 +93,7 @@ def rates(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
 
 
 def decades(plotted: PlottedOperations) -> tuple[int, int]:
-    """Return the exponents of ten at both ends of the latency axis. The fastest 0.1% of operations may not fit."""
+    """Return the range of the latency axis as base-10 exponents. The fastest 0.1% of operations are ignored."""
     took_ns = plotted.took_ns[plotted.took_ns > 0]
     if not len(took_ns):
         return 0, 2

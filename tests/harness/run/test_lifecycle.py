@@ -213,10 +213,7 @@ def test_a_run_is_skipped_if_the_machines_lack_a_capability(tmp_path: Path) -> N
     fake = FakeRun(tmp_path, FaultStep(fault="power-cut", target="n1", at_s=0.0), KILL)
     fake.faults[0].needs = (PowerControl,)
     result = fake.execute()
-    assert (
-        result.skipped
-        == "power-cut needs machines that can lose their power, but these machines have no plug"
-    )
+    assert result.skipped == "power-cut needs machines that can lose power, but these machines have no plug"
     assert result.verdict is Verdict.INCONCLUSIVE
     assert (fake.cluster.ups, fake.system.starts) == (0, [])
     assert fake.kept() == result
@@ -263,7 +260,7 @@ def test_a_fault_scheduled_after_the_end_of_the_run_is_inconclusive(tmp_path: Pa
     fake = FakeRun(tmp_path, FaultStep(fault="kill", target="n2", at_s=60))
     result = fake.execute()
     assert result.verdict is Verdict.INCONCLUSIVE
-    assert result.injections[0].error == "the run ended before it was due"
+    assert result.injections[0].error == "the run ended before the fault was due"
 
 
 @pytest.mark.parametrize("patience_s", [0.0, 30.0])

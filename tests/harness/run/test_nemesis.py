@@ -379,7 +379,7 @@ def test_a_step_that_was_not_due_is_not_injected(tmp_path: Path) -> None:
         await fake.schedule.heal_all()
 
     (injection,) = run_schedule([(step(60.0), fault)], tmp_path, steer)
-    assert injection.error == "the run ended before it was due"
+    assert injection.error == "the run ended before the fault was due"
     assert (injection.injected_ns, fault.injected, fault.heals) == (None, [], 0)
 
 

@@ -47,7 +47,7 @@ BUILTINS = {
 _PACKAGES = ("harness", "nodes", "checkers", "faults")
 
 _SIMILAR = 0.83
-"""The lowest difflib similarity that counts as a misspelling. A six-letter name with one typo just exceeds it."""
+"""The lowest difflib similarity that counts as a misspelling. One typo in six letters scores 0.833."""
 
 
 class Plugin(abc.ABC):
@@ -154,7 +154,7 @@ def import_builtin(name: str) -> Any:
 def load_installed(base: type[P], name: str) -> type[P]:
     """Return an installed plugin, or `base` if it cannot be loaded.
 
-    This never loads a file path, so `name` may come from an untrusted source.
+    This never loads code from a file path, so it is safe to pass an untrusted `name`.
     """
     with contextlib.suppress(AckedError), translate_errors(name):
         return load(base, name) if name in installed(base.entry_point_group) else base
@@ -242,8 +242,8 @@ def _mistake_in_attributes(made: Plugin) -> str | None:
         elif name in attributes and _is_method(value):
             return f"has `{name}` as a method: make it an attribute or a property"
     defined: set[str] = set()
-    # Check each class separately. A subclass that defines `effect` probably meant to override `effects`, even if
-    # its parent class already defines `effects`.
+    # Check each class in the hierarchy separately. A subclass that defines `effect` probably meant to override
+    # `effects`, even if its parent class already defines `effects`.
     for namespace in own:
         defined |= {*namespace, *(vars(made) if "__init__" in namespace else ())}
         if mistake := _find_misspelling(_public(namespace).keys() - members, set(attributes) - defined):

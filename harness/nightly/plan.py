@@ -84,7 +84,7 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
 
 
 class NightlyKeepPolicy(KeepPolicy, frozen=True, kw_only=True):
-    """How long to keep results. `nightly_runs_s` applies to the records of a whole nightly run."""
+    """How long to keep results. After `nightly_runs_s`, the whole nightly run is deleted."""
 
     size_bytes: int = 2 * 10**9
     passed_s: float = 2 * DAY_S
@@ -109,7 +109,7 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
     test_cases: tuple[PlannedTestCase, ...]
 
     def made(self, record: BatchRecord) -> bool:
-        """Return whether a nightly run was started from a plan with the same name as this one."""
+        """Return whether `record` comes from a plan with the same name as this one."""
         return record.plan == self.name
 
     def fit_to_host(self) -> "NightlyPlan":
@@ -438,7 +438,7 @@ def _sources(entry: YamlNode, offered: _AvailableScenarios, validator: Validator
         yield _FuzzingTestCase(validator.base, tuple(filter(None, kinds)))
     for node in entry["bugs"].elements:
         if (pattern := validator.read(node, fields.text)) is not None:
-            # A pattern that matches nothing is kept, because it may name a bug of another system.
+            # Keep a pattern that matches no known bug. The system under test may define that bug itself.
             bugs = fnmatch.filter(target.bugs(), pattern) or [pattern]
             yield from (_FuzzingTestCase(validator.base, bug=bug) for bug in bugs)
     for node in scenarios:
@@ -465,7 +465,7 @@ def _scenarios(node: YamlNode, offered: _AvailableScenarios, validator: Validato
 
 
 def _identity(source: _Source, changes: Sequence[Override], system: str) -> NightlyTestCase:
-    """Name a test case before its scenario is validated, so that `exclude` can drop an impossible combination."""
+    """Name a test case without validating its scenario, so that `exclude` can drop invalid test cases."""
     if isinstance(source, Path):
         title, document = source.stem, yaml_document.read(yaml_document.read_text(source), str(source))
     else:
@@ -499,7 +499,7 @@ def _files(node: YamlNode, pattern: str, other_names: Sequence[str], validator: 
             path for path in files if pattern == path.parent.name or fnmatch.fnmatchcase(path.stem, pattern)
         ]
         guess = text.suggest(pattern, (*other_names, *(path.stem for path in files))) or ";"
-        advice = f"no built-in scenario{guess} `acked list scenarios` lists all. File names must end in .yaml"
+        advice = f"no built-in scenario{guess} Run `acked list scenarios`. File names must end in .yaml"
     if not found:
         validator.reject(node, f"{node} matches {advice}")
     return sorted(found)
@@ -521,7 +521,7 @@ def _system(node: YamlNode, validator: Validator) -> _System:
 
 
 def _config(table: YamlNode, validator: Validator) -> tuple[Override, ...]:
-    """Return the override for the key `config`, with absolute paths so that it works for any scenario file."""
+    """Return the override for the key `config`, with its paths made absolute."""
     names = (validator.read(node, fields.text) for node in table["config"].elements)
     paths = [str((validator.base / name).absolute()) for name in names if name]
     return (overrides.of_value(table["config"].where, "config", paths),) if paths else ()

@@ -121,7 +121,7 @@ class NightlySchedule:
 
 
 def _in_order(test_cases: list[PlannedTestCase], earlier: NightlyHistory) -> list[PlannedTestCase]:
-    """Order the test cases for phase 1. Rotating test cases are interleaved, so that all modes get a turn."""
+    """Order the test cases for phase 1. The rotating test cases alternate between replication modes."""
 
     def tested_at(test_case: PlannedTestCase) -> float:
         return earlier.tested_at.get(test_case.name, 0.0)
@@ -173,7 +173,7 @@ class NightlySuite:
         }
 
     def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
-        """Return the next run. After a resume, the recorded runs are returned first, to restore the schedule."""
+        """Return the next run. After a resume, first return the runs that are already recorded."""
         if self._begun:
             name, seed = self._begun.pop(0)
             turn = NextRun(self._test_cases[name], seed, due=True)

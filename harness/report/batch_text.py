@@ -93,7 +93,7 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
             for each in result.findings
             if not _is_explained(each, result.configuration)
         ),
-        Section("Gaps that prevent a pass", result.gaps),
+        Section("Coverage gaps that prevent a pass", result.gaps),
         Section("Test cases to look at", tuple(unchecked)),
         *result.sections,
         Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result)))),
@@ -212,7 +212,7 @@ def _confidence(result: BatchResult) -> Iterator[str]:
         own = (each for each in estimate.weaknesses if each not in shared)
         yield " ".join((f"{name}: {estimate.sentence or estimate.tally}.", *own))
     if shared:
-        yield " ".join(("All of them:", *shared))
+        yield " ".join(("For all estimates:", *shared))
 
 
 def _in_short(run: RunSummary) -> str:
@@ -227,12 +227,12 @@ def _statistics(test_case: TestCaseResult) -> Iterable[str]:
 TITLE = "What an acknowledgement waits for"
 
 _LIMIT = (
-    "The probe can refute a guarantee, not prove it: a server may wait for the wrong flush. "
+    "The probe can refute a guarantee, not prove it: a server may wait for a flush of the wrong file. "
     "The crash scenarios test for that."
 )
 _MORE = (
     "A server that waits for more copies than it guarantees is not in violation. "
-    "The extra wait can occur because a node sends no confirmations while its flush is stalled."
+    "The probe stalls flushes, and a node may send no confirmations during a stall."
 )
 
 

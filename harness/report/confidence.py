@@ -43,13 +43,13 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
         )
     elif clean and failovers:
         weaknesses.append(
-            f"Only {plural(failovers, 'failover')} counted. A risk estimate needs at least {FEWEST_FAILOVERS}."
+            f"Only {plural(failovers, 'failover')} could be counted. An estimate needs {FEWEST_FAILOVERS}."
         )
     elif clean and counted:
-        weaknesses.append("No failover counted, so nothing shows what a failover would lose.")
+        weaknesses.append("No failover was counted, so the risk of a failover is unknown.")
     if lost_at_first:
         weaknesses.append(
-            f"First attempts, which are not counted here, lost {plural(lost_at_first, 'write')}."
+            f"Retried runs lost {plural(lost_at_first, 'write')} at their first attempt, which is not counted."
         )
     if repeated := len(checked) - len(counted):
         weaknesses.append(f"{plural(repeated, 'simulated run')} repeated a seed and did not count.")
@@ -66,8 +66,8 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
 def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
     """Return an estimate for each mode that `acked verify` tested. Different systems are never combined.
 
-    Example scenarios have their own settings, and many lose writes on purpose, in ways that the mode permits. They
-    would distort the estimate, so those that passed are ignored unless the mode was tested with nothing else.
+    Many example scenarios cause permitted losses on purpose, which would distort the estimate. If a mode was also
+    tested with fault scenarios, the example scenarios that passed are ignored.
     """
     systems = Counter(
         mode
@@ -106,7 +106,7 @@ def _has_verdict(run: RunSummary) -> bool:
 
 
 def _each_seed_once(runs: Sequence[RunSummary]) -> Sequence[RunSummary]:
-    """Keep one simulated run for each seed and number of losses, because such runs are not independent."""
+    """Treat simulated runs with the same seed and number of losses as one run, since they are not independent."""
     simulated = sorted((run for run in runs if is_simulator(run.backend)), key=lambda run: run.failovers)
     by_seed = {(run.seed, run.lost): run for run in simulated}
     return [*(run for run in runs if not is_simulator(run.backend)), *by_seed.values()]

@@ -1,4 +1,4 @@
-"""Formats results as Markdown, for a GitHub job summary or comment. Escape every value with `text()`."""
+"""Formats results as Markdown, for a GitHub job summary or comment."""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -77,7 +77,7 @@ def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
-    """Return the test cases with a problem that the report's list of violations omits, grouped by problem."""
+    """Group the test cases by their problem. Omit those that passed or that a finding already explains."""
     explained = {name for finding in result.findings for name in finding.test_cases}
     groups: dict[tuple[TestCaseState, str], list[TestCaseResult]] = {}
     for test_case in sorted(result.test_cases, key=lambda test_case: test_case.state.rank()):
@@ -98,7 +98,7 @@ def inapplicable(result: BatchResult) -> Section:
 
 
 def waits(result: BatchResult) -> Section:
-    """Return the section on how long each primary blocked writes. Acked may have stopped waiting before it did."""
+    """Return the section on how long Acked waited for each blocked primary."""
     lines = (
         f"{run.name}: {fact.text}"
         for run in examples(result.test_cases)

@@ -81,8 +81,7 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)
     backend = plugins.load_installed(Backend, scenario.backend) if scenario else Backend
-    # Suggest --times only for the backend that runs local processes. Repeating a simulation gives the same result,
-    # and the other backends need extra setup.
+    # Suggest --times only for the backend that runs local processes.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
         backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
@@ -114,7 +113,7 @@ class RunPage(Struct, frozen=True, kw_only=True):
 
     @property
     def elects(self) -> bool:
-        """Whether Acked can observe elections. It cannot if it has only client access to the servers."""
+        """Whether Acked can observe elections, which requires more than client access to the servers."""
         return self.scenario is not None and not assembly.is_endpoints(self.scenario.backend)
 
 

@@ -339,7 +339,7 @@ def collapse_repeats(rows: Iterable[Row]) -> list[Row]:
 def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
     """Select at most `most` of the time-sorted rows, and replace the rest with gaps.
 
-    Marked rows have the highest priority, followed by final reads and the rows nearest to `moments_ns` and faults.
+    Marked rows are selected first. Next come the final reads, and the rows close to a fault or to `moments_ns`.
     """
     times_ns = [row.at_ns for row in rows]
     cited = {row.operation for row in rows if row.kind == "wrong"}

@@ -48,7 +48,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         yield from (f"  {line}" for line in outages(result.outages))
         yield from (f"  {line}" for line in preconditions(result))
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
-        if result.verdict is not Verdict.FAILED:  # a violation needs no statistics
+        if result.verdict is not Verdict.FAILED:
             estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
@@ -56,7 +56,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
 
 
 def finding(result: RunResult) -> Iterator[str]:
-    """Yield the verdict, and then the events that led to each violation. `>` marks the event that caused it."""
+    """Yield the verdict, and then the events that led to each violation. `>` marks the decisive event."""
     yield f"{result.verdict.upper()}: {result.headline}"
     for number, cause in enumerate(result.causes):
         permitted = cause.verdict is Verdict.PASSED
@@ -107,8 +107,8 @@ def saturation(run: RunResult | RunSummary) -> str:
     who = "Acked" if found.cpu > 0.5 else "A busy host"
     return (
         f"{who}, not the system, limited the rate to {found.rate:,} operations/s for {found.seconds:.1f} s of "
-        f"{run.clients_s:.1f} s. The clients ran on a CPU for {found.cpu:.0%} of that period, "
-        "and the latencies include the time that they waited for one."
+        f"{run.clients_s:.1f} s. While limited, the clients had a CPU {found.cpu:.0%} of the time. "
+        "The latencies include the wait for a CPU."
     )
 
 
@@ -152,7 +152,7 @@ def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
 
 
 def left_out(run: RunSummary) -> str:
-    """Describe the planned faults that were not injected, or return "" if there are none."""
+    """Describe the planned faults and promotions that did not happen, or return "" if there are none."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
     parts = [f"the planned fault '{fault}' did not happen" for fault in faults]
     return ", ".join(parts + ["the operator waited for the old primary"] * run.faults.waited)

@@ -41,8 +41,8 @@ def test_the_bound_never_claims_more_than_the_exact_binomial_bound():
 @pytest.mark.parametrize(
     "runs,weakness",
     [
-        ([run(failovers=9)], "Only 9 failovers counted"),
-        ([run(failovers=0)], "No failover counted"),
+        ([run(failovers=9)], "Only 9 failovers could be counted"),
+        ([run(failovers=0)], "No failover was counted"),
         ([run(verdict=Verdict.INCONCLUSIVE)], "The run could not be checked"),
         ([run(failovers=9), run(verdict=Verdict.ERROR)], "1 of 2 runs could not be checked"),
         ([run(lost=None, looked_for=0)], "did not look for 48,211"),

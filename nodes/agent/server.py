@@ -106,10 +106,10 @@ class AgentServer:
     async def _greet(self, hello: Frame, paths: list[ManagementPath], writer: asyncio.StreamWriter) -> bool:
         """Answer a hello message, and return whether the harness that sent it is accepted."""
         if hello.get("evict"):
-            # If no run has used the host since it was cleaned, report what that cleanup could not remove.
+            # The harness asks this agent to exit. On an unused host, report what the startup cleanup left.
             if self._token is None and self._leftovers is not None:
                 writer.write(encode({"left": self._leftovers}))
-            self._shut_down("evicted")
+            self._shut_down("a harness requested a shutdown")
             return False
         if self._token not in (None, hello["token"]):
             writer.write(
@@ -148,11 +148,11 @@ class AgentServer:
             self._writer.write(data)
 
     def _start_alarm(self) -> None:
-        reason = f"no harness for {self._patience_s:g} s"
+        reason = f"no harness was connected for {self._patience_s:g} s"
         self._alarm = asyncio.get_running_loop().call_later(self._patience_s, self._shut_down, reason)
 
     def _shut_down(self, reason: str) -> None:
-        log(f"{reason}: the agent heals the host and exits")
+        log(f"{reason}: cleaning up and exiting")
         self._over.set()
 
 
@@ -167,7 +167,7 @@ def serve(code: str, directory: Path) -> None:
     leftovers = None
     if (directory / OUTAGE_MARKER).exists():
         (directory / OUTAGE_MARKER).unlink()
-        clock.restore(directory)  # of all faults, only a changed clock survives a power cut
+        clock.restore(directory)  # Acked cut the host's power, which ended all faults except a changed clock
     else:
         leftovers = clean(directory)
     watchdog = _start_second_watchdog(code, directory)

@@ -70,7 +70,7 @@ class MachineService:
         return await asyncio.to_thread(self.disk.identity)
 
     async def stall_flushes(self) -> str | None:
-        """Stall all flushes, and return a note about other I/O that is stalled too. Return None on failure."""
+        """Call `StallingDisk.stall` and return its result, or return None if the machine is off."""
         return await asyncio.to_thread(self._stalling_disk.stall) if self.hardware.boot else None
 
     async def flush_completes(self) -> bool:

@@ -182,7 +182,7 @@ class AgentMachine:
     async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:
         """End all flush stalls, and prevent new ones, during an action that a stall would block.
 
-        Set `outage` if the action cuts the power. Flushes that are already stalled then never complete.
+        Set `outage` if the action cuts the power, so that stalled flushes are not allowed to complete first.
         """
         self._disk_users += 1
         try:

@@ -117,7 +117,7 @@ class PacketLink:
 
 
 class PacketNetwork:
-    """All links of a network. `stream` returns the random number generator for a given name."""
+    """All links of a network. `stream` returns a link's random number generator, given the link's name."""
 
     def __init__(
         self, stream: Callable[[str], random.Random], *, base_ns: int = BASE_NS, spread_ns: int = SPREAD_NS

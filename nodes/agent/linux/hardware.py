@@ -27,7 +27,7 @@ class Cable(Protocol):
         """Drop all traffic from now on. This may be called more than once, and before `plug`."""
 
     async def remove(self) -> None:
-        """Permanently block the connections that the machine left open when it was switched off. Idempotent."""
+        """Ensure that connections from before a power cut can never send anything again. Idempotent."""
 
 
 class Hardware:
@@ -96,7 +96,7 @@ class Hardware:
         """Cut the power if the machine is on, and wait until the kernel has released the machine's resources.
 
         The network is disconnected only after the processes are paused and the disk has dropped its unflushed
-        data. Otherwise the processes would have time to flush everything that they had received.
+        data. Otherwise the processes would have time to flush their last writes, and no data would be lost.
         """
         await self._change(self._stay_off)
 
@@ -145,9 +145,7 @@ class Hardware:
         await boot.wait()
         if not boot.ending:
             line = last_line(self._log.read_bytes())
-            self._on_loss(
-                "" if line.startswith("unshare: ") else line
-            )  # unshare(1) does not report the cause
+            self._on_loss("" if line.startswith("unshare: ") else line)
 
     async def _switch_off(self) -> None:
         boot, cable, failure = self._boot, self._cable, None

@@ -9,8 +9,8 @@ Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSO
                                                    and later {"id", "exit"}
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
 
-At startup, this program sends {"init"} with its own pid on the host. All other pids are those of the machine's PID
-namespace. The machine shuts down when the socket closes.
+At startup, this program sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
+those of the machine's PID namespace. The machine shuts down when the socket closes.
 """
 
 import json
@@ -79,7 +79,7 @@ class Init:
                 file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
                 setpgroup=0,
                 setsigmask=[],
-                # Python ignores SIGPIPE and SIGXFSZ, and its parent may have ignored the other three signals.
+                # Reset the signals that this process may be ignoring, or the child would ignore them too.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
             )
         except (OSError, ValueError) as error:

@@ -120,7 +120,7 @@ def unmount(target: str) -> None:
 
 
 def die_with_parent() -> None:
-    """Have the kernel kill this process when its parent thread exits. Has no effect if it has already exited."""
+    """Have the kernel kill this process when its parent thread exits. The parent must still be running."""
     _check(_libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0), "prctl PR_SET_PDEATHSIG")
 
 

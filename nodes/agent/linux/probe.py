@@ -24,7 +24,6 @@ async def accepts(address: str, port: int, *, timeout_s: float) -> bool:
 
 
 async def _connect(address: str, port: int, timeout_s: float, netns: int | None) -> int:
-    # A busy event loop may report a timeout although the peer has answered, so the socket's state decides.
     with _socket_in(netns, socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setblocking(False)
         code = probe.connect_ex((address, port))
@@ -42,7 +41,7 @@ async def _becomes_writable(probe: socket.socket, timeout_s: float) -> bool:
                 await writable.wait()
     finally:
         loop.remove_writer(probe)
-    poll = select.poll()
+    poll = select.poll()  # a busy event loop may time out although the peer has answered
     poll.register(probe, select.POLLOUT)
     return bool(poll.poll(0))
 

@@ -30,7 +30,7 @@ _PAUSE_ROUND_S = 0.5
 
 @dataclass(slots=True)
 class _Supervised:
-    """If `expect_exit` is set, any exit is expected. If `expect_kill` is set, an exit by SIGKILL is expected."""
+    """A supervised process. `expect_exit` marks any exit as expected, and `expect_kill` only one by SIGKILL."""
 
     boot: Boot
     pid: int
@@ -190,7 +190,7 @@ class Supervisor:
         return bool(states) and procfs.all_stopped(states)
 
     async def _await_requested_exits(self) -> None:
-        """Wait until every requested exit that /proc shows has been reported, so that a restart can follow."""
+        """Wait for the exit event of each process that was asked to stop and has disappeared from /proc."""
         for name, process in list(self._by_name.items()):
             if process.expect_exit and not process.exited.is_set() and not self._named(process.boot, name):
                 await process.exited.wait()

@@ -33,8 +33,8 @@ def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]
 def all_stopped(states: dict[int, frozenset[str]]) -> bool:
     """Return whether every thread of these processes is stopped, or blocked by a paused FUSE server.
 
-    If any thread is blocked in FUSE, threads in state D (uninterruptible sleep) also count as stopped, because
-    they may be waiting for a lock that it holds. A pending SIGSTOP stops them as soon as they are unblocked.
+    If a thread is blocked in FUSE, threads in state D (uninterruptible sleep) also count as stopped, because they
+    may be waiting for that thread's locks. A pending SIGSTOP stops them as soon as they are unblocked.
     """
     held = {_IN_FUSE, "D"} if any(_IN_FUSE in of_one for of_one in states.values()) else set()
     return all(of_one <= _STOPPED | held for of_one in states.values())

@@ -2,10 +2,10 @@
 
     python -I -S crash_tracer.py POINT COUNT NODES CLIENTS PID...
 
-NODES and CLIENTS are comma-separated IP addresses, which distinguish messages to nodes from replies to clients.
-The tracer attaches to all threads, prints `attached`, and inspects every system call. When POINT is reached for
-the COUNTth time, the tracer prints `frozen` and keeps every thread from entering or leaving a system call. If the
-tracer exits, the processes continue.
+POINT is a value of `harness.api.capabilities.Point`. NODES and CLIENTS are comma-separated IP addresses. The
+tracer attaches to all threads, and prints `attached`. When POINT is reached for the COUNTth time, the tracer
+prints `frozen` and keeps every thread from entering or leaving a system call. If the tracer exits, the processes
+continue.
 
 The tracer does not kill the processes, because the caller may want to simulate a power cut instead. It is a
 separate program because ptrace requires all tracing to be done by one thread.
@@ -155,7 +155,7 @@ class CrashTracer:
 
 
 def _mode_and_inode(path: str) -> tuple[int, int]:
-    """Return a file's cached mode and inode. A plain `stat` could hang if the file's FUSE server is traced."""
+    """Return a file's cached mode and inode. `stat` could block on a FUSE server that this tracer has stopped."""
     found = ctypes.create_string_buffer(_STATX.size)
     if _libc.statx(_AT_FDCWD, path.encode(), _AT_STATX_DONT_SYNC, _STATX_TYPE_AND_INO, found):
         raise OSError(ctypes.get_errno(), "statx")

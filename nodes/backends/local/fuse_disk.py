@@ -57,7 +57,7 @@ class FuseDisk(Ext4Disk):
         self._ask("load", str(self.image), journal.start * mapper.SECTOR, journal.length * mapper.SECTOR)
 
     def watch(self, init: int) -> None:
-        """Make the FUSE server count the system calls on the machine whose first process is `init`."""
+        """Call `FaultyImage.watch` in the FUSE server."""
         self._ask("watch", init)
 
     def stall(self) -> str:
@@ -91,7 +91,7 @@ class FuseDisk(Ext4Disk):
                 kernel.unmount(str(self._backing))
 
     def _settle(self) -> None:
-        # The kernel does not retry a page whose write failed, so no part of that page may survive the power cut.
+        # A page whose write failed never reached the disk, so remove it from the writes that survive.
         refused = set(self._ask("settle"))
         self._surviving_writes = [
             each for each in self._surviving_writes if each.physical // BLOCK * BLOCK not in refused

@@ -30,12 +30,12 @@ STALLED = "stalled"
 
 _FULL_BLOCKS_ONLY_S = 1.0
 """For this long after a flush error is injected, only writes that fill a block to its end are made to fail.
-A database would rewrite a partly filled block when it appends its next log entry, and so restore the lost data."""
+Failing a partly filled block would lose no data, because a database writes that block again on its next append."""
 _DIRECT_S = 1.2
-"""If no buffered write has failed this long after a flush error is injected, an O_DIRECT flush may fail."""
+"""How long a flush error waits for a buffered write to fail before it also targets O_DIRECT flushes."""
 _ANY_DIRECT_S = 1.7
-"""For this long after a flush error is injected, an O_DIRECT flush is made to fail only if it fills a block to its
-end and does not commit ext4's journal. A failed commit would make the file system read-only."""
+"""For this long after a flush error is injected, an O_DIRECT flush fails only if it includes a full block and no
+commit of ext4's journal. A failed commit would make the file system read-only."""
 _TAIL_BYTES = 16
 
 
@@ -58,7 +58,7 @@ class FaultyImage:
         self._refused: set[int] = set()
         self._refusals = 0
         self._repair: tuple[int, bytes, int] | None = None
-        """Identifies a rewrite that must fail, by the block's offset and leading bytes and the flush's number."""
+        """The offset, leading bytes and flush number of a repeated write that must fail. See `_must_fail`."""
         self._init = 0
         self._extents: list[tuple[int, int, int]] = []
 
@@ -73,7 +73,7 @@ class FaultyImage:
 
     def watch(self, init: int) -> None:
         """Start counting the system calls of a newly booted machine. `init` is the pid of its first process."""
-        # Open the new counter before closing the old one, because removing a tracepoint's last counter is slow.
+        # Open the new counter first, because the kernel is slow to close the only counter of a tracepoint.
         old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
         if old is not None:
             old.close()
@@ -119,7 +119,7 @@ class FaultyImage:
         return self._refusals
 
     def lose_power(self) -> bool:
-        """End all faults, and return whether any of them was delaying writes. No later write becomes durable."""
+        """End all faults, and return whether flushes were slow, stalled or lying. Later writes are not durable."""
         self._count()
         stalled = bool(self.amounts(_SLOW) or self.amounts(STALLED) or self.amounts(_LYING))
         if not stalled and not self._off and not self.amounts(_VOLATILE):
@@ -191,8 +191,8 @@ class FaultyImage:
     def _lost_by_flush(self) -> list[int] | None:
         """Return the blocks that this flush must discard to simulate a flush error, or None if it succeeds.
 
-        Only blocks of the O_DIRECT file that is being flushed are discarded. If another file lost blocks, no
-        process would be told of the error.
+        Only blocks of the O_DIRECT file that is being flushed are discarded, because the kernel reports the error
+        only for that file.
         """
         if self._armed_at is not None:
             self._count()
@@ -234,7 +234,7 @@ class FaultyImage:
         return fails
 
     def _is_data(self, block: bytes, offset: int) -> bool:
-        """Return whether a block holds nonzero file data. Losing metadata would make ext4 read-only."""
+        """Return whether a block holds file data, as opposed to zeros or ext4 metadata."""
         if offset < BLOCK or offset in self._journal or not any(block):
             return False
         return all(self.read(BLOCK, at) != block for at in self._journal)
@@ -249,7 +249,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Calls(NamedTuple):
-    """Counts of ended and begun ext4 flushes, and of system calls that failed with EIO or with ENOSPC."""
+    """How many ext4 flushes have ended and begun, and how many system calls failed with EIO and with ENOSPC."""
 
     ended: int = 0
     begun: int = 0

@@ -91,7 +91,7 @@ class LocalMachine(AgentMachine):
 
     async def probe_disk(self) -> DiskProbe:
         boot = self.service.hardware.powered_boot()
-        # A probe writes and deletes a file. On a full disk, a concurrent probe could use the space that is freed.
+        # Run one probe at a time. On a full disk, one probe could otherwise use space that another has freed.
         async with self._without_stalls(), self.service.injecting:
             lying = await self._disk.ask("amounts", DiskFault.LYING_FLUSH)
             fields = await asyncio.to_thread(own_files.probe, Path(f"{boot.root}{self.directory}"))
@@ -109,7 +109,7 @@ class LocalMachine(AgentMachine):
         return "ext4 has replayed its journal"
 
     async def _fill(self) -> None:
-        """Resize the filler file, so that it leaves the least free space that any active FULL fault specifies."""
+        """Fill the disk until it has only the free space that the strictest active FULL fault allows."""
         async with self._without_stalls(), self.service.injecting:
             free_bytes = min(await self._disk.ask("amounts", DiskFault.FULL), default=None)
             if (boot := self.service.hardware.boot) is None:

@@ -66,7 +66,7 @@ def enter() -> None:
         _become_supervisor(forwarded)
     except MissingError as error:
         raise MissingError(
-            f"this host refuses namespaces ({error}). For real processes, {fix}. "
+            f"this host refuses namespaces ({error}). To run real processes, {fix}. "
             "The simulator needs no privileges: --backend sim"
         ) from error
     finally:

@@ -6,9 +6,9 @@ A partition drops packets on the receiving host. Only packets to the clients are
 dropped packets are counted, as evidence that the partition affected real traffic. Acked's own test connections
 (probes) are not real traffic, so separate rules drop them without counting them.
 
-The table also isolates the processes of the test run, which it identifies by their control group. Only nodes and
-clients can connect to these processes. If an unrelated server listens on a port of the system under test, nodes
-and clients cannot connect to that server.
+The table also isolates the processes of the test run, which it identifies by their control group. It rejects
+connections to them from outside the cluster. It also rejects connections from the cluster to any unrelated server
+that listens on a port of the system under test.
 
 The rules expire unless Acked's agent on the host renews them, so a crashed agent cannot leave a partition behind.
 """
@@ -141,11 +141,11 @@ class Firewall:
         return counts
 
     async def plug(self, boot: object) -> None:
-        """Let the machine and the cluster exchange packets."""
+        """End the effect of `pull`."""
         await self._change(_UNSILENCE)
 
     async def pull(self) -> None:
-        """Drop all packets between the machine and the cluster."""
+        """Drop all packets between this host and the cluster."""
         commands = list(_UNSILENCE)
         for version, (_, protocol) in _FAMILIES.items():
             commands.append(f"add rule inet {TABLE} silent_in {protocol} saddr @everyone{version} drop")
@@ -244,7 +244,7 @@ def _spare(path: ManagementPath) -> str:
 
 def _cut_elements(verb: str, direction: str, addresses: Collection[str]) -> Iterator[str]:
     for address in sorted(addresses):
-        # A set counts every packet that matches it, so probes are matched against a separate set.
+        # Probes must not be counted, so they are matched against a separate set without counters.
         for name in (direction, f"probes_{direction}"):
             yield f"{verb} element inet {TABLE} {name}{ipaddress.ip_address(address).version} {{ {address} }}"
 

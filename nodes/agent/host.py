@@ -3,7 +3,7 @@
 The service creates the firewall, the fault injectors and the machine, which is a set of namespaces for one node.
 
 Hosts and clients find each other's addresses by connecting to the service's *probe port*. The service answers each
-such probe with the agent's identity and the caller's address. Behind NAT, the caller may not know its own address.
+such probe with the agent's identity and the caller's address, which a caller behind NAT may not know.
 
 The service also watches the ports of the system under test for foreign listeners, which are processes that are not
 part of the run. A command that was meant for the run's server could reach such a process and destroy its data.
@@ -66,7 +66,7 @@ async def host_addresses() -> list[str]:
 def own_addresses(interfaces: list[dict[str, Any]]) -> list[str]:
     """Return the addresses in the output of `ip -j address`. Temporary and deprecated addresses come last.
 
-    ip prints an empty object for each address that it filters out. A `dadfailed` address is used by another host.
+    Empty entries are skipped. So are `dadfailed` addresses, because another host uses them.
     """
     entries = (entry for interface in interfaces for entry in interface.get("addr_info", ()))
     own = [entry for entry in entries if "local" in entry and not entry.get("dadfailed")]
@@ -123,7 +123,7 @@ class PortWatch:
             raise NodeError(conflict)
 
     async def watch(self, on_conflict: Callable[[str], None]) -> None:
-        """Poll until a foreign listener appears. From now on, `check` also passes its error to `on_conflict`."""
+        """Poll until a foreign listener appears. Register `on_conflict` to receive every error of `check`."""
         self._on_conflict = on_conflict
         with suppress(NodeError):
             while self._names:
@@ -289,7 +289,7 @@ class HostService:
         await self._listen(spec["probe_port"])
         disk, missing = self._choose_disk(spec["device"], spec["disk_mb"])
         firewall = self.firewall
-        for path in list(firewall.management):  # the harness may reconnect from the clients' address
+        for path in list(firewall.management):  # the harness runs on the same host as the clients
             await firewall.spare(path._replace(address=spec["clients"]))
         await firewall.up(spec["probe_port"], spec["everyone"])
         if firewall.unavailable_reason:
@@ -339,8 +339,8 @@ class HostService:
     async def expect_outage(self) -> None:
         """Prepare for a power cut of the whole host. After the reboot, a new agent takes over the machine.
 
-        This flushes the installed software, but not the machine's data disk. It then pauses the machine's
-        processes and sends their pending output to the harness, so that the power cut loses no output.
+        This flushes the file system of the agent's directory, but not the machine's data disk. It then pauses the
+        machine's processes and sends their pending output to the harness, so that no output is lost.
         """
         (self._directory / OUTAGE_MARKER).touch()
         with kernel.opened(self._directory) as fd:

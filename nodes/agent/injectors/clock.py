@@ -68,7 +68,7 @@ def drift(directory: Path, ppm: int) -> None:
     """Make the clocks run `ppm` parts per million faster than originally; raises OSError beyond MAX_PPM."""
     _save(directory)
     original = _Speed(*json.loads((directory / SAVED).read_text())["speed"])
-    ticks = round(ppm / 100)  # the tick has steps of 100 ppm, and the frequency covers the rest
+    ticks = round(ppm / 100)  # one microsecond per tick equals 100 ppm
     _adjust(_Speed(original.tick + ticks, original.frequency + ((ppm - ticks * 100) << 16)))
 
 
@@ -89,7 +89,7 @@ def restore(directory: Path) -> None:
 
 def _save(directory: Path) -> None:
     if not (directory / SAVED).exists():
-        new = directory / f"{SAVED}.new"  # renamed later, so that a full disk cannot leave SAVED empty
+        new = directory / f"{SAVED}.new"
         new.write_text(json.dumps({"kernel": boot_id(), "ahead_ns": _ahead_ns(), "speed": _speed()}))
         new.replace(directory / SAVED)
     _signal_time_services(signal.SIGSTOP)

@@ -20,8 +20,8 @@ _POLL_S = 0.01
 class FlushErrorWatch:
     """Ends an injected flush error after the first failed flush, by loading the device-mapper table `healthy`.
 
-    Create the watch before injecting the fault, and start it afterwards. The constructor flushes the disk, so that
-    the fault affects a new write of the system under test rather than older cached data.
+    Create the watch, inject the fault, and then call `start`. The constructor flushes the disk, so that the fault
+    affects a new write of the system under test rather than older cached data.
     """
 
     def __init__(self, healthy: str, directory: str) -> None:

@@ -1,7 +1,7 @@
 """A disk that supports faults: ext4 on a device-mapper device, which is stacked on a block device.
 
-A fault is injected by replacing the device-mapper table. A power cut ends all faults, and flushed data survives
-it. However, during the fault `lying flush`, flushes succeed but make nothing durable.
+A fault is injected by replacing the device-mapper table. A power cut ends all faults. Flushed data survives a
+power cut, unless it was written during the fault `lying flush`.
 """
 
 import asyncio
@@ -74,7 +74,7 @@ class MappedDisk:
             return None  # another fault is using the device-mapper table
         writes = not mapper.needs_flushes(str(mapper.PATH))
         if not self._stalling:
-            delay_ms = 2000 * LONGEST_STALL_S  # doubled, because a clock fault may speed up this host
+            delay_ms = 2000 * LONGEST_STALL_S  # doubled, in case a fault makes the clock run fast
             mapper.exchange(mapper.stalling(self._device, self._sectors, delay_ms, writes=writes))
             self._stalling = True
         return (
@@ -91,7 +91,7 @@ class MappedDisk:
     def lose_power(self, root: Path) -> None:
         self.release()
         with kernel.opened(Path(f"{root}{self.directory}"), os.O_DIRECTORY) as fd:
-            # If the disk is not mounted yet, `stop_ext4` would shut down the host's file system.
+            # Until the disk is mounted, `fd` belongs to the host's file system, which must not be shut down.
             if os.fstat(fd).st_dev != self.directory.stat().st_dev:
                 kernel.stop_ext4(fd)
 
@@ -253,7 +253,7 @@ def check() -> str:
 def unblock() -> None:
     """Make all I/O fail on a disk that a crashed run left stalled, so that the waiting processes can be killed.
 
-    The device is changed only if its table has a `delay` target. Otherwise Acked may not have created it.
+    This does nothing unless the device's table has a `delay` target.
     """
     if mapper.PATH.exists() and "delay" in mapper.status().split():
         mapper.exchange(mapper.gone(mapper.sectors_of(str(mapper.PATH))))

@@ -58,7 +58,7 @@ def failing(device: str, sectors: int, spared: Range) -> str:
 
 
 def lying(device: str, sectors: int, memory: str) -> str:
-    """Return a table that diverts all writes to a snapshot on the device `memory`. Reads still see them."""
+    """Return a table that diverts all writes to a snapshot on the device `memory`."""
     return f"0 {sectors} snapshot {device} {memory} P 8\n"
 
 

@@ -1,9 +1,8 @@
 """Delays, drops, duplicates and throttles packets with the kernel's netem.
 
 A link is the traffic in one direction between this host and one peer. Filters on the host's interfaces redirect
-each link's packets through a virtual device (ifb) with a netem queue. Incoming packets are shaped before the
-network stack sees them, so TCP reacts as it would to a real network. Outgoing packets are shaped only on links to
-the clients.
+each link's packets through a virtual device (ifb) with a netem queue. Packets are shaped on the receiving host, so
+TCP reacts as it would to a real network. Only packets to the clients are shaped on the sending host.
 
 Each link has its own device, because newer kernels do not let a netem queue that duplicates packets share a device
 with another netem queue.
@@ -151,7 +150,7 @@ def change(
     for number in range(len(links)):
         call("ip", "link", "add", _device(number), "type", "ifb")
         if Path("/proc/net/if_inet6").exists():
-            # With an IPv6 address, the device would send router solicitations, which would look like duplicates.
+            # With an IPv6 address, the device would send packets of its own and distort the counts.
             call("ip", "link", "set", _device(number), "addrgenmode", "none")
         call("ip", "link", "set", _device(number), "up")
     if links:

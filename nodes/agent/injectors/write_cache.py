@@ -1,8 +1,8 @@
 """Emulates a volatile write cache in front of a disk, so that a power cut loses all writes after the last flush.
 
 While the cache is active, dm-snapshot diverts all writes to memory, and dm-log-writes logs them, also in memory.
-After a power cut, the log is replayed on the disk up to the last flush. The log records a flush after all writes
-that had completed when the flush began, so the replay keeps exactly the writes that a real disk must keep.
+After a power cut, the log is replayed on the disk up to the last flush. If a write completed before a flush began,
+it precedes that flush in the log. The replay therefore keeps exactly the writes that a real disk must keep.
 
 The log's format is defined in drivers/md/dm-log-writes.c. A superblock comes first. Each entry then takes one
 sector, which is followed by the entry's data.

@@ -34,7 +34,7 @@ _MESSAGE_BYTES = 1 << 16
 
 
 class Child(NamedTuple):
-    """A child of the machine's PID 1, with its pid inside the machine. A negative exit `status` is a signal."""
+    """A process with its pid inside the machine. `status` is its exit code, or -N if signal N killed it."""
 
     pid: int
     status: asyncio.Future[int]

@@ -2,7 +2,7 @@
 
 `Ext4Disk` is an ext4 file system in a sparse image file, mounted only inside its machine. It uses the kernel's own
 page cache and journal, so O_DSYNC, renames and the fsync of directories behave exactly as on hardware. It needs
-root privileges. Other users get a `DirectoryDisk`, which can be wiped but never loses unflushed data.
+root privileges. Non-root users get a `DirectoryDisk`, which can be wiped but never loses unflushed data.
 
 On real hardware, some unflushed sectors survive a power cut, because the kernel may write dirty pages at any time.
 Three functions imitate such torn writes. Just before the power cut, `unflushed` finds the sectors that differ
@@ -67,7 +67,7 @@ class WatchingDisk(Protocol):
 
 
 LONGEST_STALL_S = 300
-"""A disk may end the stall of a flush after this many seconds, so that nothing hangs forever."""
+"""A disk may release a stalled flush after this many seconds, so that nothing hangs forever."""
 
 
 @runtime_checkable
@@ -94,7 +94,7 @@ class Ext4Disk:
     def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
         self.directory = directory / "disk"
         # An existing image holds the data from before a power cut of the host, so it is reused. A new image gets a
-        # unique name, because loop devices are looked up by image path, and containers may use the same paths.
+        # random name, so that its loop device cannot be confused with that of another container.
         self.image = next(directory.glob("disk-*.img"), directory / f"disk-{uuid.uuid4().hex[:8]}.img")
         self._backing = self.image
         """The backing file of the loop device."""
@@ -113,7 +113,7 @@ class Ext4Disk:
             raise HarnessError(str(error)) from error
 
     def mount_script(self) -> str:
-        # Without noauto_da_alloc, ext4 would flush a file that is renamed over another one.
+        # noauto_da_alloc stops ext4 from flushing a file on rename, which would hide a missing fsync.
         fix = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
         script = mount_ext4(self._backing, self.directory, "loop,noauto_da_alloc", fix=fix)
         if _dev_is_complete():
@@ -126,7 +126,7 @@ class Ext4Disk:
         with kernel.opened(mounted, os.O_DIRECTORY) as fd:
             device = os.fstat(fd).st_dev
             if device == self.directory.stat().st_dev:
-                return  # the disk is not mounted yet, so `stop_ext4` would shut down the host's file system
+                return  # the disk is not mounted yet, and `fd` belongs to the host's file system
             backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
             if backing != str(self._backing):
                 raise HarnessError(f"the file system on {self.directory} is not {self._backing}")
@@ -171,7 +171,7 @@ class DirectoryDisk:
         if self.directory.exists():
             shutil.rmtree(self.directory)
         self.directory.mkdir(parents=True)
-        self._birth.write_text(uuid.uuid4().hex)  # the inode number alone may be reused
+        self._birth.write_text(uuid.uuid4().hex)  # gives the disk a new `identity`
 
     def mount_script(self) -> str:
         return ""

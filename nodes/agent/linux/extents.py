@@ -51,7 +51,7 @@ class BlockDevice:
         """Return the block at a byte offset."""
         try:
             os.preadv(self._fd, [self._buffer], physical)
-        except OSError:  # retry, because a read may report the error of an earlier write-back, but only once
+        except OSError:  # the first read after a failed write-back may report that failure
             os.preadv(self._fd, [self._buffer], physical)
         return self._buffer[:]
 

@@ -117,8 +117,8 @@ async def write_until_acknowledged(
 ) -> str:
     """Pop and perform `writes` until the primary acknowledges one, and return that primary.
 
-    The system is *degraded* while it keeps fewer copies than usual. With `degraded=False`, a write does not count
-    if its reply or the primary's status reports this. Raises NodeError or DataMissingError after `deadline_s`.
+    With `degraded=False`, a write counts only if the system was keeping its usual number of copies.
+    Raises NodeError or DataMissingError after `deadline_s`.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
@@ -158,7 +158,7 @@ async def write_until_acknowledged(
 
 
 async def wait_for_copies(run: RunContext, write: Invocation, primary: str, deadline_s: float) -> None:
-    """Wait until an acknowledged write is visible on every replica, so that faults start on a complete cluster.
+    """Wait until an acknowledged write is visible on every replica, so that no fault starts before they join.
 
     Replicas are skipped if they cannot be read, or if they are configured to apply writes late. Missing the
     deadline causes only a warning, because it is up to the checkers to report a write that never arrives.
@@ -196,7 +196,7 @@ async def _why_unseen(run: RunContext, element: Element, node: str) -> str:
 async def dead_nodes(run: RunContext) -> tuple[str, ...]:
     """Return the nodes whose server has crashed, and that have no process left that could restart it.
 
-    Callers use this only to avoid waiting for such nodes. Waiting is free in a simulation, so it returns no nodes.
+    Callers use this to avoid waiting for such nodes. The result is empty in a simulation, where time is virtual.
     """
     died, dead = (
         set() if run.simulated else {unexpected_exit.node for unexpected_exit in run.state.unexpected_exits},

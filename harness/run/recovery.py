@@ -1,8 +1,7 @@
 """The recovery phase: after all faults are healed, wait until the system accepts writes and its nodes converge.
 
 If the system does not guarantee to elect a primary by itself, the harness acts as a human operator and promotes a
-node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection. Unlike a
-fault, it never justifies losing a write that was stored on any of the nodes that could have been promoted.
+node. `harness.api.runbook` decides when that is needed. The promotion is recorded like a fault injection.
 """
 
 import asyncio
@@ -42,7 +41,7 @@ REACH_S = 10.0
 
 _PAUSE_S = 0.2
 _STEERED_IDS = 10_000
-"""The first injection id for promotions in a run whose faults are injected by another process."""
+"""If another process injects the faults, promotions are numbered from here, so that the ids do not collide."""
 
 
 async def recover(run: RunContext) -> None:

@@ -80,8 +80,8 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     reasons = dict.fromkeys(" ".join(each[1].split()) for each in re.finditer(pattern, output, re.MULTILINE))
     if not reasons:
         return None
-    # A reason may end like `password='`. Remove the `=`, because `Mask`, which hides secrets in messages, would
-    # otherwise hide all the text that follows.
+    # If a reason ends in `password='`, remove the `=`. Otherwise `Mask`, which hides secrets, would treat the
+    # rest of the message as a quoted password.
     reason = "; ".join(re.sub(r"='\.?$", "'", each) for each in reasons)
     words = re.findall(r"[a-z]\w*", reason.lower().replace("-", "_"))
     taken = {each.name.replace("-", "_"): each.origin for each in config.taken}

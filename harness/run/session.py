@@ -56,7 +56,7 @@ class Session:
     async def perform(self, invocation: Invocation, *, nothing: Reply | None = None) -> CallResult:
         """Make a call, record it, and return the result.
 
-        If the client raises DoesNotExist and `nothing` is given, the call succeeds with `nothing` as its reply. If
+        The argument `nothing`, if set, is used as a successful reply when the client raises DoesNotExist. If
         the caller is cancelled or the session is abandoned, the call stays in the history without a return.
         Raises UsageError if the client class has a bug, and DirectoryError if the history cannot be written.
         """
@@ -135,7 +135,7 @@ class Session:
                     system.routed_client(self.process) if node is None else system.client(node)
                 )
             method = find_operation(self._clients[node], invocation.f)
-            # The watchdog guards the harness's own calls against hangs. A hung worker is simply abandoned.
+            # Only the harness's own calls, which have negative process ids, are checked for hangs here.
             if self.process < 0 and not self._run.simulated:
                 method = partial(self._run.watchdog.call, invocation.f, method)
             reply = await method(*invocation.args)
@@ -169,7 +169,7 @@ class Session:
                 return
             if not scenario.generated:
                 self._run.warn(
-                    f"keep_clients has no effect: {self._run.system.name} has no `reusable_clients`"
+                    f"keep_clients has no effect: {self._run.system.name} does not set `reusable_clients`"
                 )
         self._drop_clients()
 

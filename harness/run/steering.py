@@ -69,7 +69,7 @@ class SteeringReply(Struct, frozen=True, kw_only=True):
 
 
 class Steering:
-    """Serves the requests of one run. `schedule` has no faults, and is copied to inject each requested fault."""
+    """Serves the requests of one run. `schedule` is a template that is copied for each requested fault."""
 
     def __init__(self, run: RunContext, schedule: FaultSchedule) -> None:
         self._run, self._schedule = run, schedule

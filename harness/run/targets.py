@@ -160,7 +160,7 @@ class Targets:
         return replace(before, nodes=nodes)
 
     async def _unnamed(self) -> tuple[str, ...]:
-        """Return the data nodes not passed to `bind` so far. Synchronous replicas are first, the primary last."""
+        """Return the data nodes that no step has bound. The synchronous replicas come first."""
         contract, statuses = self._system.contract(), await self.statuses()
         awaited = {
             *contract.copies.required_nodes,
@@ -168,7 +168,7 @@ class Targets:
         }
         left = [node for node in contract.nodes if not any(node in each for each in self._bound.values())]
         if not left:
-            raise NodeError("earlier steps have named all nodes")
+            raise NodeError("no node is left to target, because earlier steps have bound all nodes")
         return tuple(sorted(left, key=lambda node: (node == self.primary, node not in awaited)))
 
     async def _role(self, role: str, draws: Draws, suits: Suits) -> ResolvedTargets:
@@ -222,7 +222,7 @@ class Targets:
         """Return whether to wait for a new primary before resolving a role."""
         if role == "last-primary" or self._system.contract().failover.kind is Failover.MANUAL:
             return False
-        assert self.primary is not None, "there was one"
+        assert self.primary is not None, "a primary must be known"
         if self.primary in statuses:
             return statuses[self.primary].role is not Role.PRIMARY
         return role != "primary" and not await self._runs(self.primary)
@@ -258,7 +258,7 @@ class Targets:
     async def _successor(self, draws: Draws) -> ResolvedTargets:
         """Return the replica with the longest intact log.
 
-        Raises NodeError if so few replicas have intact logs that an acknowledged write could be missing from all.
+        Raises NodeError unless enough logs are intact to guarantee that they contain every acknowledged write.
         """
         contract, absent = self._system.contract(), {self.primary, *await self._down()}
         statuses = await ask(self._system, tuple(node for node in contract.nodes if node not in absent))

@@ -49,7 +49,7 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
         )
     if len(hosts.hosts) < scenario.nodes:
         raise UsageError(
-            f"{scenario.name} has {scenario.nodes} nodes, and {len(hosts.hosts)} hosts are named"
+            f"{scenario.name} has {scenario.nodes} nodes, but only {len(hosts.hosts)} hosts are named"
         )
     return chosen.on_hosts(hosts)
 
@@ -91,7 +91,7 @@ def patience_s(scenario: Scenario) -> float:
 
 
 def patience_of_run_s(scenario: Scenario) -> float:
-    """Return the total extra time that a slow backend gets. A run counts as five phases, plus two per fault."""
+    """Return the total extra time that a slow backend gets for a run."""
     return (5 + 2 * len(scenario.faults) + 4 * scenario.final_power_cut) * patience_s(scenario)
 
 

@@ -50,7 +50,7 @@ UNSENT_S = 0.15
 """How long the primary is isolated before it loses power, so that it has writes that it has not replicated."""
 
 BLOCKED_S = 40.0
-"""How long to keep waiting when a real database blocks writes. It may have a timeout that Acked does not know."""
+"""How long to wait when a real database blocks writes, in case it acknowledges them after a hidden timeout."""
 
 
 FILLING_S = 20
@@ -107,8 +107,8 @@ def _own(fault_scenario: CustomFaultScenario, timing: ScenarioTiming) -> Iterato
 def _alone(timing: ScenarioTiming, seconds: float) -> Precondition:
     """Return the precondition that clients wrote to the isolated primary, or were blocked for `seconds`.
 
-    If the mode needs no replica to acknowledge a write, the primary should not block. A real database then gets
-    extra time to answer. For the reference store (Acked's own test database), a write must be acknowledged.
+    If the mode needs no replica to acknowledge a write, the primary should not block. In such a mode, a real
+    database gets extra time to answer, and the reference store (Acked's test database) must acknowledge a write.
     """
     if timing.contract.copies.count > 1:
         return writes_attempted("alone", seconds, "old")
@@ -228,7 +228,7 @@ def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
         before=(writes_attempted("slow", 2 * delay_s),),
         when=Condition.ACKNOWLEDGED,
         during=TOOK_EFFECT,
-        wait_s=5 * PENDING_MS / 1000,  # on a mirrored disk, SQLite needs five flushes for each acknowledgment
+        wait_s=5 * PENDING_MS / 1000,  # SQLite can need five flushes for each acknowledgment
     )
     yield from destroy_primary(timing, cut_s + 2 * STEP_GAP_S)
 
@@ -344,7 +344,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "flush-pending": FaultScenario(
         group=Group.DISKS,
-        what="the replicas that the mode does not need are isolated, the others lose power during a flush, "
+        what="the replicas that writes do not wait for are isolated, the others lose power during a flush, "
         "the primary is destroyed, and the replicas return",
         asks="were the replicas' copies on disk, and do they survive a restart?",
         steps=_flush_pending,

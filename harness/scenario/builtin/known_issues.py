@@ -1,7 +1,7 @@
-"""Loads the known issues of real databases, which test Acked itself.
+"""Loads the known issues of real databases. Acked is tested by checking that it detects their data losses.
 
-An issue is either a data loss that Acked must detect, or a safe configuration that must pass. Each has a scenario
-file, and an entry in the file `known_issues.yaml` in the same directory.
+The list also includes safe configurations, which must pass. Each item has a scenario file, and an entry in the
+file `known_issues.yaml` in the same directory.
 """
 
 from collections.abc import Iterator, Sequence

@@ -122,7 +122,7 @@ def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _replica_rebuilt(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    """Kill the primary during a replica's rebuild, and keep it down until a failover or beyond all timeouts."""
+    """Kill the primary during a replica's rebuild. Restart it after a failover, or once all timeouts expire."""
     dead_s, away_s = 3 * STEP_GAP_S, LAG_S
     # How long a replica may be unresponsive before it is assumed to be copying data.
     silent_s = 3 * timing.calm_s if timing.real else timing.start_s

@@ -182,7 +182,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
 
 def usual_jobs(plan: Plan, cpus: int) -> int:
     """Return the default number of test cases to run in parallel."""
-    # Acked's own test databases, which can be simulated, use little CPU. A real one needs a core per test case.
+    # Acked's own test databases are mostly idle when they run in real time. Other test cases need a core each.
     waits = assembly.can_simulate(plan.system) and not any(map(assembly.is_simulator, plan.backends))
     return max(2, cpus * 5 // 2 if waits else cpus)
 
@@ -192,7 +192,7 @@ def refuse_changes(changes: Sequence[Override]) -> None:
     for each in changes:
         if each.path[0] in ("name", "mode", "system", "backend", "seed", "faults"):
             raise UsageError(
-                f"{each.label}: the matrix sets this field; remove it, or use the field's own option"
+                f"{each.label}: the matrix sets this field; use an option such as --mode or --seed instead"
             )
 
 

@@ -30,7 +30,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     "args,line",
     [
         (["run", "x.yaml", "--backend", "ssh"], "backend: ssh runs on hosts; name them"),
-        (["run", "x.yaml", "--node", "a", "--node", "b"], "x has 3 nodes, and 2 hosts are named"),
+        (["run", "x.yaml", "--node", "a", "--node", "b"], "x has 3 nodes, but only 2 hosts are named"),
         (["run", "x.yaml", "--node", "a@b@c"], "--node a@b@c: expected user@host:port"),
         (["run", "x.yaml", "--node", "a", "--nodes-file", "n"], "by --nodes-file or by --node, not by both"),
         (["run", "x.yaml", "--nodes-file", "gone.yaml"], "gone.yaml: cannot be read: No such file"),
@@ -43,7 +43,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             ["verify", "x.yaml", "--node", "a", "--node", "b", "--node", "c", "--jobs", "2"],
             "allow only one run at a time",
         ),
-        (["verify", "--node", "a"], "nodes, and 1 hosts are named"),
+        (["verify", "--node", "a"], "nodes, but only 1 hosts are named"),
         (["verify", "--backend", "ssh"], "backend: ssh runs on hosts; name them"),
         (
             ["verify", "x.yaml", "--backend", "sim", "--backend", "ssh"],

@@ -162,7 +162,9 @@ def test_a_new_process_inherits_the_client_only_if_the_scenario_asks_and_the_sys
     _, after = drive(numbered_calls(2), factory, path, workers=1, observer=observer, keep_clients=asked)
     assert (after.process, list(after.value)) == (1, [False])
     assert len(factory.clients) == (1 if asked and allowed else 2)
-    assert warnings == ([] if allowed else ["keep_clients has no effect: fake has no `reusable_clients`"])
+    assert warnings == (
+        [] if allowed else ["keep_clients has no effect: fake does not set `reusable_clients`"]
+    )
 
 
 def test_a_time_out_is_unknown(path: Path) -> None:

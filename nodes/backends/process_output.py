@@ -69,10 +69,9 @@ class LineBuffer:
 
 
 class LogStream:
-    """One output stream of a process, appended to the descriptor `log`.
+    """Appends one output stream of a process to the file descriptor `log`.
 
-    `recorder` and `on_line` receive each complete line. If there is a `recorder`, it is responsible for storing
-    those lines, and they are not written to the log.
+    `recorder` and `on_line` receive each complete line. Lines that go to a `recorder` are not written to the log.
     """
 
     def __init__(
@@ -117,11 +116,11 @@ class LogStream:
 
     def end(self) -> None:
         if rest := self._buffer.rest():
-            self._write(rest + b"\n")  # the other stream may still write to the same log
+            self._write(rest + b"\n")  # end the line, because stdout and stderr share the log
         self._close()
 
     def _write(self, block: bytes) -> None:
-        """Append to the log. On failure, warn once and drop the output, because the process must not block."""
+        """Append to the log. If that fails, warn once and discard all further output."""
         if self._log is None or not block:
             return
         limit, limit_text = self._limit_mb << 20, f"its limit of {self._limit_mb} MB"

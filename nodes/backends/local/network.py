@@ -7,8 +7,8 @@ Every frame goes through one nftables table of the family `bridge`, so a partiti
 Dropped unicast frames are counted for each link, as evidence that the partition affected real traffic. Broadcasts,
 multicasts and the harness's own reachability probes are dropped but not counted.
 
-Neighbor (ARP) entries are static. If they expired during a partition, the machines would send nothing but ARP
-broadcasts, which are not counted. Traffic would also resume late after the partition is healed.
+Neighbor (ARP) entries are static, so that machines keep sending unicast frames during a partition, and traffic
+resumes promptly when the partition is healed.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class BridgePort(Struct, frozen=True, kw_only=True):
 
 
 class BridgeCable:
-    """The veth pair of one machine. Each boot creates a new pair, and calls `on_new_pair` before using it."""
+    """The veth pair of one machine. On every boot, `plug` creates a new pair and then calls `on_new_pair`."""
 
     def __init__(
         self, port: BridgePort, everyone: Collection[BridgePort], on_new_pair: Callable[[], Awaitable[None]]
@@ -228,7 +228,7 @@ class BridgeSwitch(KeyedSwitch):
     async def _delete_table(self) -> None:
         self._cuts.clear()
         self._applied = frozenset()
-        await nft("table bridge acked", "delete table bridge acked")  # deleting a missing table is an error
+        await nft("table bridge acked", "delete table bridge acked")  # create it first, in case it is missing
 
     async def _apply(self, links: frozenset[Link]) -> None:
         await nft(

@@ -4,8 +4,8 @@ The module `shaper` starts it. The relay reads frames from a packet socket, appl
 `PacketNetwork`, and writes the frames back. A packet socket needs neither netem nor /dev/net/tun, so the relay
 also works without root.
 
-Standard input carries pickled objects: first the arguments of `Relay`, and then calls of `PacketNetwork` methods.
-The relay replies to each object on standard output, and exits when its input closes.
+Standard input carries pickled objects. The first holds the arguments of `Relay`, and each later one is a request
+to call a `PacketNetwork` method. The relay replies on standard output, and exits when its input closes.
 """
 
 import asyncio
@@ -92,7 +92,7 @@ class Relay:
         _reply(result)
 
     def _release_healed(self) -> None:
-        """Deliver the queued frames of healed links now, because a throttled link can have minutes of backlog."""
+        """Deliver the queued frames of healed links now, so that delays end when the fault does."""
         waiting, self._waiting = sorted(self._waiting), []
         for at_ns, order, link, data, probe in waiting:
             if link.shapes:

@@ -17,7 +17,7 @@ from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 
 async def try_machines(directory: Path) -> list[Check]:
-    """Start three machines, partition two of them, cut the power of one, and return the results."""
+    """Start three machines, try a partition and a power cut, and return the results."""
     cluster = LocalCluster(ClusterConfig(names=("n1", "n2", "n3"), directory=directory))
     started = time.monotonic()
     try:

@@ -24,7 +24,7 @@ from nodes.backends.local import network
 from nodes.backends.local.network import BRIDGE, BridgeCable, BridgePort, BridgeSwitch
 
 _PORT, _INTERFACE = "relay-port", "relay"
-_NO_RULES = ("table netdev relay", "delete table netdev relay")  # deleting a missing table is an error
+_NO_RULES = ("table netdev relay", "delete table netdev relay")  # create it first, in case it is missing
 
 _CABLE = f"""\
 link add {_PORT} gso_max_segs 1 type veth peer name {_INTERFACE}
@@ -32,7 +32,7 @@ link set {_PORT} addrgenmode none master {BRIDGE}
 link set {_PORT} type bridge_slave learning off
 link set {_INTERFACE} addrgenmode none
 """
-"""`gso_max_segs` makes the relay receive single packets. Otherwise TCP would send it 64 kB at once."""
+"""Commands that create the relay's veth pair. `gso_max_segs 1` limits each frame to one TCP segment."""
 
 _NO_FLOODS = f"""\
 table bridge relay {{
@@ -103,7 +103,7 @@ class BridgeShaper(BridgeSwitch):
             return pickle.load(relay.stdout)
         except (BrokenPipeError, EOFError) as error:
             why = last_line(relay.stderr.read()) or f"status {relay.wait()}"
-            raise HarnessError(f"the relay of impaired links has ended: {why}") from error
+            raise HarnessError(f"the packet relay has exited: {why}") from error
 
     async def _start_relay(self) -> None:
         await feed(_CABLE, "ip", "-batch", "-")
@@ -137,7 +137,7 @@ class BridgeShaper(BridgeSwitch):
         except HarnessError:
             if socket.if_nameindex() == interfaces:
                 raise
-            await self._divert(links)  # a power cut has just removed an interface
+            await self._divert(links)  # retry, because a power cut has just removed an interface
 
     def _chain(self, sender: BridgePort) -> str:
         receivers = sorted(

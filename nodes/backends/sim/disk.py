@@ -30,7 +30,7 @@ class DiskFaultState:
     """The active faults of a disk, and their counters. The fields may change at any time."""
 
     lying: bool = False
-    """Flushes succeed but make nothing durable. Once this is cleared, the next flush writes the skipped data."""
+    """While this is True, flushes succeed but leave the data unflushed."""
     sync_error: bool = False
     """The next flush of a file raises EIO. As on Linux, the data stays visible but is never written, and later
     flushes succeed (Rebello and others 2020, "Can applications recover from fsync failures?")."""
@@ -197,7 +197,7 @@ class SimulatedDisk:
 
 
 class RunningFlush(Struct, frozen=True):
-    """A flush in progress. It covers the first `upto` changes that were ever made to the file."""
+    """A flush in progress. `upto` is the total number of changes made to the file before the flush began."""
 
     file: File
     upto: int

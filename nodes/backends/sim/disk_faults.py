@@ -24,7 +24,7 @@ class DiskFaultInjector:
         self._disk = disk
         self._streams = streams
         self._active: dict[str, tuple[DiskFault, int]] = {}
-        """The fault and its amount, by key. For a full disk, the amount is the disk's capacity."""
+        """The fault of each injection, with its delay in ns (SLOW) or the disk's capacity in bytes (FULL)."""
         self._probes = 0
 
     def begin(self, key: str, fault: DiskFault, amount: int) -> None:
@@ -58,7 +58,7 @@ class DiskFaultInjector:
         return {fault: self._disk.faults.effect_counts[fault] for fault in DiskFault}
 
     def use(self, fault: DiskFault) -> int:
-        """Return how many flushes the disk has handled, or how many writes if `fault` does not affect flushes."""
+        """Return the number of flushes so far if `fault` affects flushes, and otherwise the number of writes."""
         faults = self._disk.faults
         return faults.flushes if fault in _OF_FLUSHES else faults.writes
 
@@ -78,7 +78,7 @@ class DiskFaultInjector:
         return [amount for each, amount in self._active.values() if each is fault]
 
     def _set_lasting(self) -> None:
-        """Apply the active faults to the disk. Flush errors are left out, because each must occur only once."""
+        """Apply all active faults to the disk, except flush errors, which `begin` sets only once."""
         faults = self._disk.faults
         faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
         faults.stall_ns = sum(self._amounts(DiskFault.SLOW))

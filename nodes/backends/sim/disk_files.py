@@ -48,7 +48,7 @@ class File:
     durable_size: int = 0
     unflushed: list[Change] = field(default_factory=list)
     base: int = 0
-    """How many earlier changes have already left `unflushed`, because they were flushed or lost."""
+    """The number of changes that have been removed from the list `unflushed` so far."""
 
     def read(self, size: int, offset: int) -> bytes:
         return _cut_out(self.cached, self.size, offset, offset + size)

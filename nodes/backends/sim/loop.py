@@ -195,7 +195,7 @@ class Scheduler:
 
 
 def _close(task: "asyncio.Task[Any]") -> None:
-    """Close a task's coroutine, repeatedly if it awaits during its cleanup."""
+    """Close a task's coroutine. Try again if the coroutine awaits during its cleanup."""
     task._log_destroy_pending = False  # type: ignore[attr-defined]
     asyncio._unregister_task(task)
     coroutine = task.get_coro()
@@ -239,7 +239,7 @@ class Handle(Struct):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """The event loop. A callback or task belongs to the OWNER of its `context`, or else to the running process."""
+    """The event loop. Callbacks and tasks belong to the running process, unless a `context` is given."""
 
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.call_exception_handler)

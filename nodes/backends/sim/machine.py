@@ -104,7 +104,7 @@ class SimulatedMachine:
         return tuple(self._kernel.running)
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
-        """Send SIGTERM, whichever signal `by` names. If `by` is 0, only mark the exit as expected."""
+        """Mark the exit as expected, and send SIGTERM unless `by` is 0. Other signals are not simulated."""
         for process in [each for each in self._kernel.running.values() if name in ("", each.name)]:
             process.awaited = True
             if by:
@@ -118,7 +118,7 @@ class SimulatedMachine:
         return victims
 
     async def _wait_for_last_callbacks(self) -> None:
-        """Wait until virtual time is later than the last output of the killed processes.
+        """Wait until virtual time has passed the timestamps of all output from the killed processes.
 
         The simulator runs each callback in a single instant, even if it models slow work such as a flush. The
         callback's output is stamped as if that work had taken time, so its timestamps can be in the future.

@@ -55,7 +55,7 @@ def send_packet(
 
 
 class _Segment(Struct, eq=False):
-    """A segment in flight. The receiver calls each segment's `action`, in the order in which they were sent."""
+    """A segment in flight. The receiver processes segments in order, by calling their `action`."""
 
     number: int
     action: Callable[..., None]
@@ -358,7 +358,7 @@ class TcpNetwork:
             server.protocol = listener.factory()
             server.protocol.connection_made(server)
 
-        # The client's data will follow on this pipe, so the server accepts the connection before any data arrives.
+        # Send this as the first segment, so that the server accepts the connection before any data arrives.
         client.pipe.send(server.deliver, accepted)
         return client
 

@@ -156,7 +156,7 @@ class SimulatedProcess(Owner):
         self._scheduler.at_ns(self._jobs_end_ns, self._unless_stalled, carry_out, owner=self)
 
     def _unless_stalled(self, finish: Callable[[], None]) -> None:
-        """Call `finish` as soon as flushes are not stalled, after any background work that was queued earlier."""
+        """Queue `finish`. The queued callbacks run in order whenever flushes are not stalled."""
         self._unfinished.append(finish)
         self.catch_up()
 
@@ -206,7 +206,7 @@ class SimulatedProcess(Owner):
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
-                # The simulator cannot suspend a synchronous flush, so such a flush ends any active flush stall.
+                # The simulator cannot make a synchronous flush wait, so it ends any `flush-stall` fault early.
                 if self.kernel.stalls.active:
                     self.kernel.release_flushes()
                 self.spent_ns += self.kernel.sync_ns()
@@ -312,7 +312,7 @@ class SimulatedKernel:
             self.loop.scheduler.run_as(process, process.catch_up)
 
     def reached(self, point: Point) -> None:
-        """Crash the machine if a `PendingCrash` is due at the point that a process has just reached."""
+        """Record that a process has reached `point`, and crash the machine if a `PendingCrash` is due."""
         for crash in self.pending_crashes:
             if crash.is_due(point):
                 victims = tuple(self.running)

@@ -108,7 +108,7 @@ async def dead_relay(cluster: LocalCluster) -> None:
     await cluster.shape("key", both_ways((CLIENTS, "n1")), PacketFaults())
     cluster._relay.kill()
     assert await cluster.reach("n1", "n2", timeout_s=20), "a healthy link needs no relay"
-    with pytest.raises(HarnessError, match="relay of impaired links has ended: status -9"):
+    with pytest.raises(HarnessError, match="packet relay has exited: status -9"):
         await cluster.unshape("key")
     assert await cluster.reach(CLIENTS, "n1", timeout_s=20)
 

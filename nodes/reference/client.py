@@ -123,7 +123,7 @@ class StoreClient:
     async def get(
         self, key: str, *, replica: bool = False, max_lag_ms: float | None = None
     ) -> dict[str, Any]:
-        """Read a key from the primary. If `replica` is true, any node within `max_lag_ms` of it may answer."""
+        """Read a key from the primary. With `replica`, any node that lags by at most `max_lag_ms` may answer."""
         return await self.ask({"op": "get", "key": key, "replica": replica, "max_lag_ms": max_lag_ms})
 
     async def peek(self, keys: list[str]) -> dict[str, Any]:

@@ -37,7 +37,7 @@ class NodeCore:
     """The state of a node that is kept when its role changes.
 
     Four indexes track the progress of the log. Entries up to `written` are in the page cache, entries up to
-    `flushed` are on disk, entries up to `commit` have enough copies, and entries up to `applied` are readable.
+    `flushed` are on disk, entries up to `commit` are committed, and entries up to `applied` are readable.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class NodeCore:
         self.highest_epoch = found.meta.current_epoch
         self.heard_ns = now
         self.heard_of: str | None = None
-        """The node that this node last heard from as primary, or last voted for. `heard_ns` is when it did so."""
+        """The primary that this node last heard from, or the candidate that it voted for, at time `heard_ns`."""
         self.led_ns = now
         """When this node last knew of a primary. The initial value is the start time of the process."""
         self.log = found.log
@@ -83,7 +83,7 @@ class NodeCore:
 
     @property
     def may_vote(self) -> bool:
-        """Whether this node is a member. A node that has lost its disk is not, until it is admitted again."""
+        """Whether this node may vote. After a disk loss, the primary must first admit the node again."""
         return self.record is not None and self.record.members.get(self.name) == self.meta.identity
 
     def save(self, **changes: Any) -> None:
@@ -250,7 +250,7 @@ class Snapshots:
     def saved(self, index: int, log: Log, applied: int) -> None:
         """Compact the log now that the snapshot is durable, but keep a tail for replicas that lag a little.
 
-        Entries after `applied` are also kept. They are needed if the state was rolled back during the snapshot.
+        Entries after `applied` are also kept, because they have yet to be applied.
         """
         if self._in_progress != index:
             return

@@ -86,7 +86,7 @@ class DiskEffects:
                 self._run_in_background(storage.load_snapshot, node.reloaded, failed=self._reload_failed)
 
     def prepare_spare(self) -> None:
-        """Preallocate the log's next segment file in the background. This is how a full disk is detected."""
+        """Preallocate the log's next segment file in the background."""
         spare = self._storage.wal.spare
         if not self._preparing_spare and not spare.ready:
             self._preparing_spare = True

@@ -59,7 +59,7 @@ class FlushNow(Effect):
 
 @readonly
 class Vouch(Effect):
-    """Record that the log has every acknowledged entry, in a marker that survives a kill but not a power cut."""
+    """Record that this node has lost no acknowledged entry. The record survives a kill but not a power cut."""
 
 
 @readonly
@@ -94,7 +94,7 @@ class SendReply(Effect):
 
 @readonly
 class Report(Effect):
-    """Emit a JSON record of a state change for the harness. This effect precedes those that the change causes."""
+    """Emit a JSON record of a state change for the harness."""
 
     event: dict[str, Any]
 

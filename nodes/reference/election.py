@@ -1,7 +1,7 @@
 """Primary elections: when a node may become a candidate, how it collects votes, and when it grants its own vote.
 
-A candidate first runs a trial round (Raft's pre-vote), which changes nothing on the voters. A node that cannot win
-therefore never deposes a working primary. An *epoch* is Raft's term.
+A candidate first runs a trial round (Raft's pre-vote), which changes nothing on the voters. This keeps a candidate
+that cannot win from deposing a working primary. An *epoch* is Raft's term.
 """
 
 from dataclasses import replace

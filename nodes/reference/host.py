@@ -38,8 +38,8 @@ class Markers(Protocol):
 class SharedMemoryMarkers:
     """`Markers` as files in /dev/shm.
 
-    In some containers /dev/shm is an ordinary directory that survives a power cut, so each file holds the kernel's
-    boot id. A marker counts only if it has the current boot id and belongs to this user.
+    In some containers, these files survive a power cut. Each file therefore holds the kernel's boot id, which
+    changes at every boot. A marker counts only if it has the current boot id and belongs to this user.
     """
 
     def add(self, name: str) -> None:

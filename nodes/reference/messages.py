@@ -1,9 +1,9 @@
 """The messages that the nodes of the reference store exchange, and their encoding.
 
 A message is a JSON header and an optional blob, which contains log entries or a part of a snapshot. The header
-names the message's class. A *stream* is one replication session between the primary and a replica. To let the
-receiver discard stale messages, they carry an epoch (Raft's term) and a stream number. The *record* is the
-replicated metadata that lists the cluster's members and the nodes that are in sync (`rules.Record`).
+names the message's class. A *stream* is one replication session between the primary and a replica. The receiver
+recognizes stale messages by their epoch (Raft's term) and stream number. The *record* is the replicated metadata
+that lists the cluster's members and the nodes that are in sync (`rules.Record`).
 """
 
 import types
@@ -80,7 +80,7 @@ class Heartbeat(FromPrimary):
     stream: int
     """The number of the receiver's stream, or 0."""
     echo: int
-    """The last `clock` value that the replica sent, returned so that the replica can measure its lag.
+    """The last timestamp (`clock`) that the replica sent, returned so that the replica can measure its lag.
 
     It is 0 if the primary is not certain that `commit` is up to date.
     """

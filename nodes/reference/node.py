@@ -140,8 +140,8 @@ class Node:
                 self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
-                    # With manual failover, a primary that restarts is re-elected without a comparison of logs.
-                    # This node is about to become primary, so it must not lose any entries in a restart.
+                    # Flush the log before becoming primary. With manual failover, a restarted primary is
+                    # re-elected even if it has lost entries, because the voters do not compare logs.
                     if not self.core.settings.leased:
                         self.core.flush_now(now)
                     self.change_role(BecomeCandidate(succeeds=message.epoch), now)

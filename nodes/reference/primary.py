@@ -1,4 +1,4 @@
-"""The primary role: logs and replicates writes, and acknowledges them once they have enough copies.
+"""The primary role, which appends writes to the log and acknowledges them once enough nodes store them.
 
 With automatic failover, a primary acknowledges writes only while it holds a lease. As in Raft, it commits entries
 from earlier epochs (terms) only indirectly, by committing a later entry from its own epoch.
@@ -207,7 +207,7 @@ class Primary(NodeRole):
         """Return the index of the last entry that may be sent to `peer` now.
 
         If `ship_every_ns` is set, asynchronous replicas get entries only at that interval. A replica that is
-        catching up on a new disk gets them immediately.
+        being rebuilt after a disk loss gets them immediately.
         """
         settings = self._core.settings
         if (

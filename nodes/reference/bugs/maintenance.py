@@ -46,7 +46,7 @@ BUGS = (
     ),
     Bug(
         name="shutdown-drops-unapplied-entries",
-        summary="A node that shuts down drops the entries that it has confirmed, but not yet applied.",
+        summary="A node that shuts down drops the entries that it has acknowledged but not yet applied.",
         edits=(
             Edit(
                 "switchover.py",
@@ -61,7 +61,7 @@ BUGS = (
     ),
     Bug(
         name="shutdown-acknowledges-waiting-writes",
-        summary="A primary that shuts down acknowledges its pending writes without their copies.",
+        summary="A primary that shuts down acknowledges writes that are not yet replicated.",
         edits=(Edit("primary.py", "full = self.", "full = core.log.last if core.stopping else self."),),
         where=Where(modes=(Mode.SYNC,)),
         needs=("stop", "flaky"),
@@ -75,10 +75,7 @@ BUGS = (
     ),
     Bug(
         name="half-made-copy-leads",
-        summary=(
-            "A node with a new disk makes itself the primary if the primary crashes while the node is "
-            "rebuilt."
-        ),
+        summary="A node that is being rebuilt on a new disk elects itself if the primary crashes.",
         edits=(
             Edit(
                 "election.py",

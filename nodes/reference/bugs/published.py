@@ -8,7 +8,7 @@ _REPLICATED = (Mode.SEMI_SYNC, Mode.SYNC, Mode.QUORUM)
 BUGS = (
     Bug(
         name="log-cut-to-the-known-commit",
-        summary="A replica that starts to follow a primary truncates its log to the commit index that it knows.",
+        summary="A replica truncates its log to its own commit index when it starts to follow a primary.",
         report="https://cwiki.apache.org/confluence/display/KAFKA/KIP-101+-+Alter+Replication+Protocol+to+use+"
         "Leader+Epoch+rather+than+High+Watermark+for+Truncation",
         edits=(
@@ -82,7 +82,7 @@ BUGS = (
     ),
     Bug(
         name="cancelled-wait-is-acknowledged",
-        summary="A write that has waited half a second for its copies is acknowledged without them.",
+        summary="A write is acknowledged after half a second, even if it is not yet replicated.",
         report="https://github.com/patroni/patroni/issues/1412",
         edits=(
             Edit(
@@ -100,7 +100,7 @@ BUGS = (
     ),
     Bug(
         name="what-is-in-common-counts-as-flushed",
-        summary="The primary counts all entries that it shares with a joining replica as flushed there.",
+        summary="The primary assumes that a joining replica has flushed all entries that are in both logs.",
         report="https://issues.apache.org/jira/browse/ZOOKEEPER-4646",
         edits=(Edit("replication.py", "self.flushed = min(common, flushed)", "self.flushed = common"),),
         where=Where(modes=(Mode.SYNC,)),

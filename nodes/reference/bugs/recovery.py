@@ -69,7 +69,7 @@ BUGS = (
     ),
     Bug(
         name="truncate-one-entry-too-many",
-        summary="A rejoining node also truncates the last shared entry, and continues as if it still held it.",
+        summary="A rejoining node truncates one entry too many, and replaces that entry with an empty one.",
         edits=(
             Edit(
                 "replica.py",
@@ -185,7 +185,7 @@ BUGS = (
     ),
     Bug(
         name="snapshot-replaces-a-longer-log",
-        summary="A rejoining node installs the primary's snapshot, and drops the later entries that both have.",
+        summary="A rejoining node installs the primary's snapshot, and drops valid entries after the snapshot.",
         edits=(
             Edit("replication.py", "if common >= message.base and", "if common == message.last and"),
             Edit("replica.py", "if offer.index + len(rest) >= offer.common:", "if True:"),
@@ -195,7 +195,7 @@ BUGS = (
     ),
     Bug(
         name="compaction-past-a-replica",
-        summary="A replica fills in empty entries for those that the primary has compacted away.",
+        summary="If a replica needs entries that the primary has compacted, it stores empty entries instead.",
         edits=(
             Edit("replication.py", "feed.stop()\n        while", "feed.sent = core.log.base\n        while"),
             Edit("replication.py", "common >= core.log.base:", "True:"),

@@ -57,7 +57,7 @@ from nodes.systems import own_code, planting
 from nodes.systems.own_code import ConnectionPool
 
 _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
-"""Choices for (lease, election timeout): both short, nearly equal to each other, or both long."""
+"""Choices for (lease, election timeout)."""
 
 CLIENTS = (5, 5, 5, 20)
 
@@ -213,7 +213,7 @@ _RANGES = {
 
 
 class _OtherOptions(PortOptions, frozen=True):
-    """The settings other than the store's numeric ones, which `_Options` adds."""
+    """`_Options` extends these settings with the numeric ones in `_RANGES`."""
 
     failover: Annotated[Failover, Meta(description="who chooses a new primary")] = Failover.AUTOMATIC
     visibility: Annotated[Visibility, Meta(description="when a write becomes readable")] = Visibility.ON_ACK
@@ -547,4 +547,4 @@ def _check(options: _OtherOptions, config: SystemConfig) -> None:
     if config.mode in (Mode.ASYNC, Mode.QUORUM) and config.settings.get("degrade_after_ms"):
         raise SettingError("degrade_after_ms", f"{config.mode} cannot degrade to fewer copies")
     if config.mode not in (Mode.ASYNC, Mode.HYBRID) and config.settings.get("ship_every_ms"):
-        raise SettingError("ship_every_ms", f"in {config.mode} mode, batching would delay every write")
+        raise SettingError("ship_every_ms", f"{config.mode} mode does not support batching")

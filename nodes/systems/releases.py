@@ -58,7 +58,7 @@ class Release(Struct, frozen=True, kw_only=True):
     package: str
     sha256: str
     directory: str = field(name="folder")
-    """The key in the file is `folder`, because installed servers stay in the cache when Acked is upgraded."""
+    """Releases installed by older versions of Acked store this field under the key `folder`."""
 
 
 class ReleaseOptions(ServerOptions, frozen=True):
@@ -92,7 +92,7 @@ class Build:
                 raise SettingError(name, f'{name} must be a release in quotes, such as "16.4", not {value!r}')
         if version is not None and version == self.upgrade_to:
             raise SettingError("upgrade_to", f"the nodes already start with version {version}")
-        # Acked requires --trust before it runs a path taken from a recorded run, and detects paths by the slash.
+        # Without a slash, Acked would not recognize the value as a path, and a replay would not require --trust.
         if directory is not None and not (isinstance(directory, str) and "/" in directory):
             raise SettingError(
                 "build", f"build must be a path with a slash, such as ./out, not {directory!r}"
@@ -115,7 +115,7 @@ class Build:
             self._release = _look_up(system, version)
 
     async def program(self, machine: Machine, name: str) -> str:
-        """Return the path of a program on a machine. Call this in `setup`, and ask for the server first.
+        """Return the path of a program on a machine. The first call, in `setup`, must name the server program.
 
         Without `version` and `build`, `name` is an absolute path or is looked up on the machine's PATH. If it is
         missing and Debian does not package the server, the newest installed release is used.
@@ -167,7 +167,7 @@ class Build:
         if not isinstance(machine, OwnFiles):
             if hiding := host.find_hiding_directory(directory):
                 raise MissingError(
-                    f"{machine.name} cannot see {directory}, because it has its own {hiding}: "
+                    f"{machine.name} cannot see {directory}, because the node has its own {hiding}: "
                     "move the build elsewhere"
                 )
             return str(directory)
@@ -212,7 +212,7 @@ class Build:
                 f"""{how_to_install(self._system, "VERSION")}, and add `--set 'settings.version="VERSION"'`"""
             )
         ran = f"{self._system} {version[0]}" if version else path
-        return f"Acked ran {ran}. If your file is for another version, {way}"
+        return f"Acked ran {ran}. If your configuration is for another version, {way}"
 
     async def _why_unusable(self, machine: Machine, name: str, path: str) -> str | None:
         install = how_to_install(self._system)
@@ -406,7 +406,7 @@ class ServerSource(Struct, frozen=True, kw_only=True):
     suggested: str = ""
     """The conda-forge release to suggest for a server that Debian 12 lacks."""
     namesake: str | None = None
-    """The name of a different server whose package installs a symbolic link under this server's name."""
+    """Another program that this server's name may link to. For example, `mysqld` may link to `mariadbd`."""
 
 
 SOURCES = {

@@ -34,7 +34,7 @@ from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 _JVM = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
-"""Options for a small JVM that starts quickly. It must not write to /tmp, which local machines share."""
+"""Options for a small JVM that starts quickly. It must not write to /tmp, which the nodes may share."""
 
 _RESERVED = ("datadir", "clientport", "clientportaddress", "admin.enableserver")
 _PRESETS = {"preAllocSize": 1024, "tickTime": 500, "initLimit": 20, "syncLimit": 5}
@@ -65,7 +65,7 @@ class ZooKeeperClient:
         self._driver.start_async()
 
     async def append(self, key: str, element: int) -> Reply:
-        """Create a sequential child. The `Reply` names no node, because followers forward their writes."""
+        """Create a sequential child. The `Reply` names no node, because this server may not be the leader."""
         await self._call("create_async", f"{_path(key)}/{element}_", sequence=True, makepath=True)
         return Reply()
 

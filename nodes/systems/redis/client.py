@@ -38,7 +38,7 @@ class RedisClient:
         """Append an element. If too few replicas confirm it, the outcome is unknown: the write is not undone."""
         await self._execute("RPUSH", key, element)
         if wait := self._wait:
-            assert self._connection is not None, "WAIT counts the writes of its own connection only"
+            assert self._connection is not None, "WAIT must use the same connection as the write"
             count = await self._connection.exchange("WAIT", wait.replicas, wait.timeout_ms)
             if count < wait.replicas and not wait.ignore_count:
                 raise NodeError(f"{self._node}: {count} of {wait.replicas} replicas confirmed the write")

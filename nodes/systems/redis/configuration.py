@@ -191,9 +191,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             fix={"parameters.appendfsync": "always"},
             source=persistence,
         )
-    effect = (
-        "The primary acknowledges writes before replicating them. min-replicas-to-write only limits the loss."
-    )
+    effect = "The primary acknowledges writes before replicating them, even with min-replicas-to-write."
     fault_scenarios: tuple[str, ...] = FAILOVERS
     if waits:
         effect, fault_scenarios = "WAIT counts replicas that have not flushed the write.", ("flush-pending",)
@@ -209,7 +207,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     if is_on(values["no-appendfsync-on-rewrite"]):
         yield Risk(
             setting="no-appendfsync-on-rewrite",
-            effect="The server does not flush during a save or rewrite. Acked writes too little to trigger one.",
+            effect="The server does not flush during a save or rewrite. Acked's load is too small to cause one.",
             fix={"parameters.no-appendfsync-on-rewrite": "no"},
             source=f"{_MANUAL}config-file/",
         )
@@ -235,7 +233,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
             "Sentinel does not fence a primary. Add --set settings.failover=sentinel to test its failover."
         )
         yield Risk(effect=effect, known_issue="14b-redis-sentinel-partition")
-    yield Risk(effect="Acked did not see sentinel.conf or any changes made with CONFIG SET.")
+    yield Risk(effect="Acked did not read sentinel.conf or any changes made with CONFIG SET.")
 
 
 def line(name: str, value: object) -> str:

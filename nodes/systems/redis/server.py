@@ -37,7 +37,7 @@ class RedisServer:
         self.password = parameters.written.get("requirepass", "")
 
     async def has_data(self) -> bool:
-        """Return whether the disk is intact. This checks redis.conf, which exists even without persistence."""
+        """Return whether redis.conf exists. A server without persistence may have no data files."""
         return await self.machine.exists(self._file)
 
     async def start(self, primary: Machine) -> Process:
@@ -127,7 +127,7 @@ class OperatedGroup(ReplicaGroup):
 
 
 class SentinelGroup:
-    """Runs a Sentinel next to each server. Each process records the current roles in its configuration file."""
+    """Runs a Sentinel next to each server."""
 
     def __init__(self, servers: Mapping[str, RedisServer], *, port: int, silence_s: float) -> None:
         self._servers = servers

@@ -57,7 +57,7 @@ class _Options(ReleaseOptions, frozen=True):
 
 
 class RedisSystem(SystemWithBuild, ConfigurableSystem):
-    """A Redis primary and its replicas. The first node is the first primary."""
+    """A Redis primary and its replicas. The first node starts as the primary."""
 
     name = "redis"
     client_class = RedisClient

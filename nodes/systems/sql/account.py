@@ -68,7 +68,7 @@ class ServiceAccount:
         await self.run("tee", path, stdin=text)
 
     async def replace_data(self, source: str) -> None:
-        """Atomically replace the directory `data` with `source`, except that a power cut may leave no `data`."""
+        """Replace the directory `data` with `source`. A power cut leaves the old data, the new data, or none."""
         await self.machine.flush(self.home, file_system=True)
         await self.run("rm", "-rf", "data.old")
         await self.run("mv", "--no-target-directory", "--backup=simple", "--suffix=.old", source, "data")
@@ -94,7 +94,7 @@ class ServiceAccount:
             reason = " ".join(" ".join(lines[:4]).split()) or f"status {done.returncode}"
             if done.returncode == _CANNOT_RUN:
                 reason += (
-                    f" (the user {self._user} must be able to reach and run it: move it, for example to /opt)"
+                    f" (the user {self._user} must be able to run the program: move it, for example to /opt)"
                 )
             raise NodeError(f"{self.machine.name}: {argv[0]} failed: {reason}")
         return done.stdout

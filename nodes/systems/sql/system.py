@@ -83,7 +83,7 @@ class BackedUpServer(SqlServer, Protocol):
         """Back up the running server on `source` into the directory `name` in this server's home directory."""
 
     async def restore(self, name: str) -> None:
-        """Replace the data of the stopped server with the backup `name`. This consumes the backup."""
+        """Replace the data of the stopped server with the backup `name`, and remove the backup."""
 
     async def clone(self, primary: Machine) -> None:
         """Restore a fresh backup of the primary."""

@@ -232,7 +232,7 @@ def test_a_release_behind_a_link_is_checked_where_it_lies(root, tmp_path):
 
 
 def test_a_build_that_local_machines_cannot_see_says_so():
-    with pytest.raises(MissingError, match="n1 cannot see /run, because it has its own /run"):
+    with pytest.raises(MissingError, match="n1 cannot see /run, because the node has its own /run"):
         asyncio.run(Build("nats", {"build": "/run"}).directory_on(MACHINE))
 
 

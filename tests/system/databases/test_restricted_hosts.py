@@ -40,7 +40,7 @@ def test_a_server_that_apparmor_confines_is_refused_and_its_copy_runs(tmp_path: 
         (
             "mkdir -m 700 own; cp /bin/true own/postgres",
             "system: postgresql, settings: {build: ./own}",
-            "the user postgres must be able to reach and run it",
+            "the user postgres must be able to run the program",
         ),
     ],
     ids=["more clients than open files", "a build in a private directory"],

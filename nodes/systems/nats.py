@@ -64,8 +64,8 @@ _NO_TIMEOUT_S = 3600.0
 class NatsClient:
     """A client of one server. The driver never reconnects, so no message is buffered or sent twice.
 
-    A batched read during a write can deadlock NATS 2.12.1. Unless `batch_reads` is set, the client therefore uses
-    batches only when it reads several lists at once, which happens only after the workload has stopped writing.
+    A batched read during a write can deadlock NATS 2.12.1. Unless `batch_reads` is set, only reads of several
+    lists use batches. Acked sends such reads only after the workload has stopped writing.
     """
 
     def __init__(
@@ -209,7 +209,7 @@ class NatsSystem(SystemWithBuild):
 
     name = "nats"
     client_class = NatsClient
-    # The maintenance operations and their effects. `remove_server` is omitted because its effects are unknown.
+    # The effects of the maintenance operations. Those of `remove_server` are unknown, so it has no entry.
     operations: Mapping[str, Collection[Effect]] = {
         "add_consumer": (),
         "flip_bit": (Effect.BIT_FLIPPED,),
@@ -236,7 +236,7 @@ class NatsSystem(SystemWithBuild):
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
-        """Return the guarantees: writes are on the disks of a majority, and reads may be stale."""
+        """Return the guarantees: a majority of servers flush each acknowledged write, and reads may be stale."""
         mode = Mode.QUORUM if len(self.config.nodes) > 1 else Mode.ASYNC
         return contract_for(mode, self.config.nodes, any_majority=True).with_reads(stale_reads=True)
 
@@ -353,7 +353,7 @@ class NatsSystem(SystemWithBuild):
         return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
 
     async def flip_bit(self, node: str, *, files: str) -> str:
-        """Flip one bit, chosen by the run's seed, in the largest file whose path ends with the pattern `files`."""
+        """Flip a random bit in the largest file whose path ends with the given glob pattern."""
         machine = self.machines[node]
         find = ("find", machine.directory, "-type", "f", "-size", "+0", "-path", f"*{files}")
         lines = (await output_of(machine, *find, "-printf", r"%s %P\n")).decode().splitlines()

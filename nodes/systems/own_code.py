@@ -19,7 +19,7 @@ from nodes.reference.client import Address, NodeConnection, UnknownError
 
 
 async def install(cluster: Cluster, code: str, wanted: Sequence[str], more: Mapping[str, bytes] = {}) -> None:
-    """Copy source files to each remote machine: the paths `wanted` under `code`, and the extra files in `more`."""
+    """Copy source files to each remote machine. The paths in `wanted` are relative to the directory `code`."""
     if remote := [machine for machine in cluster.machines.values() if isinstance(machine, OwnFiles)]:
         package = source_code.pack(Path(code), wanted, {"nodes/__init__.py": b"", **more})
         await together(_unpack(package, machine) for machine in remote)

@@ -85,7 +85,7 @@ class _Guarantees(Options, frozen=True):
 
 
 class ProgramSystem(System):
-    """Your own server, driven by a client program in any language. `--system FILE.yaml` gives its settings."""
+    """Your own server, driven by a client program in any language. Select it with `--system FILE.yaml`."""
 
     modes = tuple(Mode)  # `__init__` replaces this with the modes in the file
     switchover_by = "the client program"

@@ -1,9 +1,9 @@
 """The systems `mysql` and `mariadb`: one primary, and replicas that read its binary log.
 
-In MySQL, a node's position is the number of GTIDs that it has. A new or diverged node starts empty and replays
-the primary's whole binary log. Unlike a backup, this needs no extra tool, and works while commits are blocked.
+In MySQL, a node's log position is the number of its GTIDs. To clone a node, Acked starts it empty and lets it
+replay the primary's whole binary log. This needs no backup tool, and works while commits are blocked.
 
-In MariaDB, a node's position is the sequence number of its last GTID, and a node is cloned from a dump.
+In MariaDB, a node's log position is the sequence number of its last GTID, and a node is cloned from a dump.
 """
 
 import asyncio
@@ -40,13 +40,13 @@ ServerT = TypeVar("ServerT", bound=BinlogServer)
 _APPLY_LATE = {"operate": InjectionSpec(target="replicas", options={"method": "stop_applying"})}
 _FAULT_SCENARIOS = {
     LATE_RESTART: CustomFaultScenario(
-        what="all replicas apply late, the primary is destroyed, and the replicas restart",
+        what="all replicas lag, the primary is destroyed, and the replicas restart",
         asks="do they keep their relay logs?",
         before=_APPLY_LATE,
         after={"kill": InjectionSpec(target="replicas")},
     ),
     LATE_POWER: CustomFaultScenario(
-        what="all replicas apply late, the primary is destroyed, and the replicas lose power",
+        what="all replicas lag, the primary is destroyed, and the replicas lose power",
         asks="were their relay logs flushed?",
         before=_APPLY_LATE,
         after={"power-cut": InjectionSpec(target="replicas")},

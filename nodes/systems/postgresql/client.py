@@ -64,7 +64,7 @@ class PostgresConnection:
             self._libpq.send_query(encoded)  # unlike send_query_params, this accepts several statements
 
     async def _collect(self, results: list[PGresult]) -> None:
-        """Collect results until the server is ready for another statement. Until then, a commit may still fail."""
+        """Collect results until the server is idle, because an error can follow a successful result."""
         while True:
             while self._libpq.is_busy():
                 await _wait_for_input(self._libpq.socket)

@@ -188,14 +188,14 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         if is_on(values.get(name)):
             yield Risk(
                 setting=name,
-                effect="The server continues despite a damaged page. These runs do not damage pages.",
+                effect="The server continues despite a damaged page. Acked does not test this.",
                 fix={f"parameters.{name}": "off"},
                 source=f"{_MANUAL}runtime-config-developer.html",
             )
     if not is_on(values["full_page_writes"]):
         yield Risk(
             setting="full_page_writes",
-            effect="Recovery cannot repair a page that a power cut has torn. These runs do not tear pages.",
+            effect="Recovery cannot repair a page that a power cut has torn. Acked does not test this.",
             fix={"parameters.full_page_writes": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FULL-PAGE-WRITES",
         )
@@ -237,7 +237,7 @@ OPERATIONAL_RISKS = (
 
 UNSEEN_SETTINGS_RISK = Risk(
     effect=f"Acked did not see the settings of roles, databases and sessions. Each of them can change {LEVEL}. "
-    "Acked sees ALTER SYSTEM only in a postgresql.auto.conf that you name or put next to your file."
+    "Acked sees ALTER SYSTEM only if postgresql.auto.conf is passed with --config or is next to such a file."
 )
 
 

@@ -1,6 +1,6 @@
 """Generates the steps that an operator follows to apply a fix to live PostgreSQL servers, with or without Patroni.
 
-A fix is a set of safer settings. It also applies to the standbys, because any of them may become the primary.
+A fix is a set of safer settings. It applies to all nodes, because any of them may become the primary.
 """
 
 from collections.abc import Collection, Iterator
@@ -50,7 +50,7 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
 
 
 def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) -> Procedure:
-    """Return the steps that apply `fix` through Patroni. `chooses` is True if its `synchronous_mode` is on."""
+    """Return the steps that apply `fix` through Patroni. `chooses` means that `synchronous_mode` is on."""
     values = parameters_of(fix)
     own = {path.partition(".")[2]: value for path, value in fix.items() if path.startswith("patroni.")}
     strict = "synchronous_mode_strict" in own

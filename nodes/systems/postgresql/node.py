@@ -83,7 +83,7 @@ class PostgresNode:
         return (
             "SET password_encryption = 'scram-sha-256'",
             f"CREATE ROLE acked LOGIN PASSWORD '{self._password}'",
-            # Otherwise the sessions of timed-out clients queue behind a waiting commit and use up all connections.
+            # Without this limit, abandoned sessions queue behind a waiting commit and use up all connections.
             "ALTER ROLE acked SET lock_timeout = '3s'",
             "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # clients would time out before the default of 1 s
             CREATE_TABLE.format(table=TABLE),
@@ -141,7 +141,7 @@ def address_of(machine: Machine, port: int) -> str:
 
 
 async def initdb(account: ServiceAccount, programs: str, directory: str) -> None:
-    """Create a cluster that rejects all logins. Its files are not flushed."""
+    """Create a data directory that rejects all logins. Its files are not flushed."""
     options = (f"--{option}" for option in (*INITDB_OPTIONS, "no-sync", "auth=reject"))
     await account.run(f"{programs}/initdb", *options, directory)
 
@@ -149,7 +149,7 @@ async def initdb(account: ServiceAccount, programs: str, directory: str) -> None
 async def prepare_cluster(
     account: ServiceAccount, programs: str, directory: str, password: str, schema: Iterable[str]
 ) -> None:
-    """Run the `schema` statements in a new cluster and set the superuser's password. Nothing is flushed."""
+    """Run `schema` in a new data directory and set the superuser's password. Nothing is flushed."""
     await account.write(f"{directory}/pg_hba.conf", "\n".join(HBA))
     statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
     single = ("--single", "-F", "-D", directory, "--exit_on_error=on", "postgres")

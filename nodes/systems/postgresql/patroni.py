@@ -1,6 +1,6 @@
 """The system `patroni`: PostgreSQL with failover by Patroni, and an etcd member on each machine.
 
-Acked only starts the processes and observes them. Clients connect to the primary with the newest timeline, so they
+Acked only starts the processes and observes them. Clients connect to the primary with the newest timeline. They
 keep using an isolated primary until it steps down or another node is promoted.
 """
 
@@ -275,7 +275,7 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             if (admitted := sum(map(names.may_confirm, nodes)) + len(names.unused())) < len(nodes) - 1:
                 why = f"allows only {admitted} of {len(nodes) - 1} standbys to confirm commits"
                 raise self._settings.parameters.refusal(NAMES, f"{why}. Add --nodes {admitted + 1}")
-            yield f"Patroni's members cannot be renamed, so Acked set {NAMES} = '{names.for_fixed_names()}'."
+            yield f"To match the names of its test nodes, Acked set {NAMES} = '{names.for_fixed_names()}'."
 
     async def _require_quorum_mode(self, machine: Machine) -> None:
         output = await output_of(machine, "patroni", "--version")

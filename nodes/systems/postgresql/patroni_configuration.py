@@ -219,7 +219,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
     if not alone and not own["synchronous_mode"] and not own["check_timeline"]:
         yield Risk(
             setting=f"{_OWN}check_timeline",
-            effect="After an outage, a former primary that restarts first becomes the leader although it lacks "
+            effect="If a former primary is the first to restart after an outage, it becomes the leader without "
             "its successor's commits. It reuses the successor's timeline number, so the other nodes may never "
             "follow it.",
             fault_scenarios=("stale-node-returns",),
@@ -252,7 +252,7 @@ def risks(own: Mapping[str, Any], values: Mapping[str, str], *, alone: bool) -> 
             source=f"{_MANUAL}#synchronous-mode",
         )
     yield Risk(
-        effect="A bug in Patroni 3.0.2 and older lets a former leader take the lock back from its successor.",
+        effect="A bug in Patroni 3.0.2 and older lets a former leader take the leader lock from its successor.",
         log="of the primary is behind recovery timeline",
         source="https://github.com/patroni/patroni/pull/2689",
     )

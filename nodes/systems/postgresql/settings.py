@@ -135,9 +135,7 @@ class PostgresSettings(SqlSettings):
         if (senders := int(written)) < standbys:
             why = f"lets {senders} of {standbys} standbys connect. Increase it, or add --nodes {senders + 1}"
             raise parameters.refusal(SENDERS, why)
-        if (
-            senders < 3 * standbys
-        ):  # a standby that is being cloned can occupy two WAL senders plus its old one
+        if senders < 3 * standbys:  # a standby can occupy three WAL senders while it is being cloned
             parameters.force(SENDERS, str(3 * standbys), "to clone standbys")
         for name in self.standbys.archivers:
             yield (
@@ -165,9 +163,8 @@ _ARCHIVER = re.compile(
 class StandbyNames:
     """The parsed value of `synchronous_standby_names`. A commit waits for `count` of the listed standbys.
 
-    A node whose name is in the list uses that name as its `application_name`. The other listed names are given to
-    the remaining standbys, and are reassigned after each failover. The former primary is the last to get one,
-    because it may have been destroyed.
+    If a node's name is listed, it is the node's `application_name`. Acked assigns the other listed names to the
+    remaining standbys after each failover. The former primary comes last, because it may have been destroyed.
     """
 
     def __init__(self, setting: str, nodes: Sequence[str]) -> None:
@@ -202,7 +199,7 @@ class StandbyNames:
         return [name for name in self._foreign if name not in self.current.values()]
 
     def for_fixed_names(self) -> str:
-        """Return the setting for nodes that cannot be renamed: unknown names are replaced by all node names."""
+        """Return the setting. If it lists names that are not node names, list all nodes in their place."""
         if not self._foreign:
             return self._setting
         names = dict.fromkeys((*(name for name in self._listed if name not in self._foreign), *self._nodes))

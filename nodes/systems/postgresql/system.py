@@ -128,9 +128,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
 
     async def detach(self) -> None:
         await self.set_parameter("primary_conninfo", "")
-        if (
-            DELAY in self._settings.parameters.written
-        ):  # the WAL receiver is not stopped while replay is delayed
+        # PostgreSQL does not stop the WAL receiver while replay is delayed.
+        if DELAY in self._settings.parameters.written:
             await self.set_parameter(DELAY, "0")
         await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
 
@@ -148,7 +147,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
-        """Create the cluster. Only one per run comes from the cache, because each needs a distinct system ID."""
+        """Create the data directory. Cached copies share a system ID, so a run uses the cache only once."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
@@ -159,8 +158,8 @@ class PostgresServer(PostgresNode, BackedUpServer):
         await self.restore("new")  # this flushes the files, even if the server will run with fsync off
 
     def _primary_conninfo(self, primary: Machine) -> str:
-        # The WAL receiver's handshake has no timeout, so only a TCP keepalive detects that the primary rebooted
-        # during it. `keepalives_count` is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
+        # If the primary reboots during the WAL receiver's handshake, only a TCP keepalive detects the reboot.
+        # `keepalives_count` is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
         keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
         name = self._settings.standbys.assign(primary.name)[self.machine.name]
         return f"{self._address_of(primary)} {keepalives} application_name='{name}'"

@@ -30,14 +30,14 @@ _BUGS = (
     ),
     Bug(
         name="stale-side-is-the-source",
-        summary="A stale side takes over although its peer has continued alone, and then overwrites the peer.",
+        summary="A stale secondary takes over, and then overwrites the old primary's newer files.",
         edits=(Edit("side.py", "if record.primary != self.name and not record.in_sync:", "if False:"),),
         where=_ALONE,
         needs=("kill", "partition"),
     ),
     Bug(
         name="inconsistent-side-promoted",
-        summary="A side takes over while it is being resynchronized, or after a failed flush.",
+        summary="A server takes over while it is being resynchronized, or after a failed flush.",
         edits=(
             Edit(
                 "side.py",
@@ -50,7 +50,7 @@ _BUGS = (
     ),
     Bug(
         name="alone-without-the-witness",
-        summary="The primary continues without its peer but does not record this at the witness.",
+        summary="The primary stops waiting for the secondary without telling the failover arbiter.",
         edits=(
             Edit(
                 "flush_rules.py",

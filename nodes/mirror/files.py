@@ -186,7 +186,7 @@ class MirroredDirectory:
 
     @contextlib.contextmanager
     def _watched(self) -> Iterator[None]:
-        # Linux reports a write error to only one of several concurrent flushes, so flushes are serialized.
+        # Flushes are serialized, because Linux reports a write error to only one of several concurrent flushes.
         with self._flushing:
             try:
                 yield
@@ -196,7 +196,7 @@ class MirroredDirectory:
 
 
 def _relative(path: str) -> str:
-    """Validate a path and make it relative. Its length then does not depend on where a server stores its copy."""
+    """Validate a path, and make it relative to the mirrored directory."""
     if not path.startswith("/") or ".." in path.split("/"):
         raise PermissionError(errno.EPERM, "the path leaves the directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:

@@ -1,8 +1,8 @@
 """Decides when the mirror's primary may let an application's flush return. This module does no I/O.
 
-The primary streams file changes to its peer (the secondary). Each message has a sequence number, called its
-*position*. After connecting, the primary sends *repairs* to resynchronize the peer's copy, and then a *marker*.
-The peer confirms the marker once it has flushed everything. Until then, its confirmations do not unblock flushes.
+The primary streams file changes to its peer (the secondary), which confirms them by sequence number (*position*).
+After connecting, the primary sends *repairs* to resynchronize the peer's copy, and then a *marker*. Confirmations
+unblock flushes only after the peer has flushed everything and confirmed the marker.
 
 A primary is *alone* while it lets flushes return without waiting for the peer. It must first record this at the
 *witness*, a third machine that arbitrates failover.
@@ -39,12 +39,12 @@ class Rules(NamedTuple):
 
     @property
     def takeover_s(self) -> float:
-        """How long the primary must be silent before the peer may take over. By then, the lease has expired."""
+        """How long the primary must be silent before the peer may take over."""
         return 1.5 * self.lease_s
 
 
 class PrimaryTerm:
-    """One period in which a server is primary, like a Raft term. It ends permanently when the lease expires."""
+    """One period in which a server is primary, like a Raft term. It ends when the server's lease expires."""
 
     def __init__(self, rules: Rules, generation: int, *, asked_s: float) -> None:
         self.generation = generation
@@ -87,10 +87,7 @@ class PrimaryTerm:
         return False
 
     def wants_to_be_alone(self, now_s: float) -> bool:
-        """Return whether a flush has waited for the peer for so long that the primary should continue alone.
-
-        In `async` mode, flushes wait only at the start of a term, and the primary asks at once to continue alone.
-        """
+        """Return whether a flush has waited for the peer for so long that the primary should continue alone."""
         limit_s = 0.0 if self._rules.mode is MirrorMode.ASYNC else self._rules.alone_after_s
         if self.alone or limit_s is None:
             return False
@@ -115,7 +112,7 @@ class PrimaryTerm:
         """Whether to send the marker now, because the peer has nearly caught up."""
         if self._marker is not None or self._goal is None or self._confirmed < self._goal:
             return False
-        # Sending the marker makes flushes wait for the peer again, so first let the older pending flushes return.
+        # The marker makes flushes wait for the peer again, so flushes up to `_goal` must return first.
         return not self.alone or all(at > self._goal for at in self._waiting)
 
     def mark(self, position: int) -> None:

@@ -1,8 +1,7 @@
 """The FUSE file system through which the application uses the mirrored directory on the primary.
 
 Operations that cannot be mirrored fail: links, special files, extended attributes, `fallocate` and
-`RENAME_EXCHANGE`. A file that is deleted while open remains usable, but its changes are no longer mirrored,
-because the file would not exist after a restart.
+`RENAME_EXCHANGE`. A file that is deleted while open remains usable, but its changes are no longer mirrored.
 """
 
 import contextlib
@@ -167,7 +166,7 @@ class FileCalls:
 
 class _Fuse(mfusepy.FUSE):  # type: ignore[misc]  # mfusepy has no types
     def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> Any:
-        """Reject flags that mfusepy ignores. It would treat `RENAME_EXCHANGE` as a rename and destroy a file."""
+        """Reject unsupported flags. Otherwise mfusepy would treat `RENAME_EXCHANGE` as a plain rename."""
         return -errno.EINVAL if flags & ~_NOREPLACE else super().rename_fuse_3(old, new, flags)
 
     def truncate_fuse_3(self, path: bytes | None, length: int, file: Any) -> Any:

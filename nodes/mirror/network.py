@@ -25,7 +25,7 @@ BROKEN = (OSError, LookupError, TypeError, ValueError, OverflowError)
 """The exceptions that a broken connection or a malformed message can raise."""
 
 MAX_UNAUTHENTICATED = 128
-"""The maximum number of unauthenticated connections. At this limit, a new connection closes the oldest."""
+"""The maximum number of unauthenticated connections that a server keeps open."""
 
 _HANDSHAKE_BYTES = 512
 

@@ -56,7 +56,7 @@ class MirrorNode:
         self.position: int | None = None
         """The sequence number of the last change applied to the files, or None during resynchronization."""
         self.alone_s = time.monotonic()
-        """When a flush last returned without waiting for the other side, or else when this process started."""
+        """The last time that a flush returned without waiting for the other side. Initially the start time."""
         self._file, self._boot = StateFile(settings.data), boot_token()
         files = self._file.directory / "files"
         if files.is_symlink():
@@ -73,7 +73,7 @@ class MirrorNode:
         return contextlib.closing(Connection.open(address, secret, silence_s, source=self.side.name))
 
     def receive_mark(self, mark: int) -> None:
-        """Process the other side's *mark* (a counter that detects outdated copies), and have any change saved."""
+        """Process the other side's *mark*, which is a counter that detects outdated copies."""
         with self.lock:
             self.side.receive_mark(mark, time.monotonic())
             if self.side.desired != self.side.durable:

@@ -1,8 +1,8 @@
 """The primary of the file mirror. It streams file changes to the secondary server, which is called its *peer*.
 
-Whenever the peer connects, it sends a hash of each of its blocks, and `Repairs` resynchronizes it while the
-application keeps running. First, the names, sizes and owners of all files are made equal, so that the peer can
-apply the application's new changes. Then each block whose hash differs is sent.
+On each new connection, the peer sends a hash of every block in its copy. `Repairs` then resynchronizes that copy
+while the application keeps running. First, the names, sizes and owners of all files are made equal, so that the
+peer can apply the application's new changes. Then each block whose hash differs is sent.
 """
 
 import contextlib
@@ -249,7 +249,7 @@ _STEP = 16
 
 @dataclass
 class _Pending:
-    """A file that has been compared up to `block`. Blocks from `end` on were added after the comparison began."""
+    """A file whose blocks from `block` up to `end` have not been compared yet."""
 
     hashes: bytes
     end: int
@@ -287,7 +287,7 @@ class Repairs:
         writes = []
         for number, block in enumerate(islice(self._directory.blocks(path, file.block), _STEP), file.block):
             theirs = file.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES]
-            # A block that the peer lacked is now all zeros there, because `first` has extended the peer's file.
+            # If the peer sent no hash, its file was too short, and `self.first` has padded the file with zeros.
             if block_hash(block) != theirs if theirs else block.strip(b"\0"):
                 writes.append(Change("write", path, (number * BLOCK,), block))
         file.block += _STEP

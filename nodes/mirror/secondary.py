@@ -1,8 +1,8 @@
 """The secondary of the file mirror. It replays the primary's stream of file changes and flush requests, in order.
 
-A change is applied only after all earlier flushes have completed. The secondary's copy of the files is therefore
-always a valid crash state of the primary's disk. The exception is resynchronization, during which the copy is
-recorded as inconsistent. The primary ends a resynchronization by sending a *marker*.
+A change is applied only after all earlier flushes have completed. The secondary's files are therefore always in a
+state that a crash of the primary could have produced. The exception is resynchronization, during which the copy
+is recorded as inconsistent.
 
 The primary's heartbeats carry a *mark*, a counter that detects outdated copies. The secondary saves it to disk.
 """
@@ -107,7 +107,7 @@ class Secondary:
                 self._confirm()
 
     def _flush(self, message: Message) -> None:
-        """Perform a flush. Then briefly ignore marks, because saving one needs a flush that would delay others."""
+        """Perform a flush. Then briefly ignore marks, because saving a mark would delay the next flush."""
         began_s = time.monotonic()
         self._node.directory.flush_path(message["path"], data_only=message["data_only"])
         now_s = time.monotonic()

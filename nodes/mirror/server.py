@@ -224,7 +224,7 @@ CONFINED = (
 )
 """A command prefix that runs a program in a new PID namespace, whose processes are killed when the mirror exits.
 
-PID 1 is a shell, because the application may change its user ID, which would cancel the parent-death signal.
+PID 1 is a shell, because the application would lose its parent-death signal if it changed its user ID.
 """
 
 _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'

@@ -12,7 +12,7 @@ from typing import Any
 from nodes.mirror.flush_rules import MirrorMode, Rules
 
 PORT = 740
-"""The default port. Only root can bind it, so other users cannot impersonate the mirror while it is down."""
+"""The default port. It is privileged, so that ordinary users cannot impersonate a stopped mirror."""
 
 SHORTEST_SECRET = 16
 _PLACEHOLDER = "replace this by a long random text"

@@ -6,7 +6,7 @@ record by compare-and-set before it takes over. The primary must do the same bef
 waiting for the secondary). If both try, only one succeeds.
 
 There are never two primaries. A primary holds a lease, which the witness or the secondary can renew. The secondary
-takes over only when neither it nor the witness has heard from the primary for longer than the lease lasts.
+takes over only after both its own last renewal and the witness's last renewal have expired.
 
 A counter, called the *mark*, prevents an old copy of the files from overwriting a newer one. The sides take turns
 to increment it: each saves its peer's mark plus one, and sends that number only after it is on disk. Even after a
@@ -69,7 +69,7 @@ class Witness:
         self.record = record
         self._nonce = nonce
         self._takeover_s = takeover_s
-        self._renewed_s = now_s  # The witness may have renewed a lease just before it restarted.
+        self._renewed_s = now_s  # Assume that a lease was renewed just before this start.
         self._acted: dict[str, WitnessRecord] = {}
 
     def answer(self, request: WitnessRequest, now_s: float) -> WitnessReply:
@@ -100,14 +100,14 @@ MARK_S = 1.0
 """The minimum interval at which a primary increments its mark."""
 
 _MARKS_PER_GENERATION = 1 << 32
-"""After `force`, a side's mark is at least its generation times this number, and thus above its peer's mark."""
+"""`force` raises a side's mark to its generation times this number, so that the peer's copy counts as old."""
 
 
 class CopyState(enum.StrEnum):
     """The condition of a side's copy of the files."""
 
     WHOLE = "whole"
-    """The copy contains every flush that this side has confirmed."""
+    """The copy contains every change that this side has confirmed."""
     STALE = "stale"
     """A power cut may have destroyed changes that this side confirmed before it had flushed them."""
     OLD = "older than its peer's"
@@ -150,7 +150,7 @@ class Stream:
 
 
 class Side:
-    """The state machine of one side. A primary has a `term`, a secondary has a `stream`, and other sides wait."""
+    """The state machine of one side. It has a `term` while it is primary, and a `stream` while it is secondary."""
 
     def __init__(self, name: str, rules: Rules, saved: SavedState, now_s: float) -> None:
         self.name = name
@@ -166,7 +166,7 @@ class Side:
         self._rules = rules
         self._term: PrimaryTerm | None = None
         self._reply = WitnessReply(None, "")
-        # This side may have renewed its peer's lease just before it restarted.
+        # Assume that this side renewed its peer's lease just before this start.
         self._peer_lease_until_s = now_s + rules.takeover_s
         self._alone: WitnessRecord | None = None
         """The record that allows this primary to continue alone. It takes effect once it is saved."""
@@ -221,7 +221,7 @@ class Side:
             self.forced = False
 
     def force(self, now_s: float, *, erase_peer: bool = False) -> None:
-        """Become primary at an operator's request, even with a stale copy, unless `refusal` gives a reason."""
+        """Become primary at an operator's request, even with a stale copy. See `refusal` for exceptions."""
         self._may_erase = erase_peer
         if not self.refusal():
             self.forced, self.stream = self.term(now_s) is None, None

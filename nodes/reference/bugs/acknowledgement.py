@@ -1,4 +1,7 @@
-"""Planted bugs that make the reference store acknowledge a write too early."""
+"""Planted bugs that make the reference store acknowledge a write too early.
+
+A primary is *degraded* while it acknowledges writes with fewer copies than its mode normally requires.
+"""
 
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
@@ -65,7 +68,7 @@ BUGS = (
     ),
     Bug(
         name="count-an-ack-of-an-old-epoch",
-        summary="The primary counts entries that a replica flushed in an old epoch as copies of new entries.",
+        summary="The primary counts a replica's divergent entries from an old epoch as copies of its own.",
         edits=(Edit("replication.py", "self.flushed = min(common, flushed)", "self.flushed = flushed"),),
         where=Where(modes=(Mode.SYNC,)),
         needs=("partition", "kill"),
@@ -79,7 +82,7 @@ BUGS = (
     ),
     Bug(
         name="one-confirmation-too-few",
-        summary="The semi-sync modes wait for one replica fewer than k.",
+        summary="The semi-sync modes wait for one replica fewer than configured.",
         edits=(Edit("rules.py", "others[settings.k - 1]", "others[max(0, settings.k - 2)]"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), settings={"k": 2}),
         needs=("partition", "kill"),
@@ -93,7 +96,7 @@ BUGS = (
     ),
     Bug(
         name="sync-set-is-any-one",
-        summary="The primary waits for only one member of the sync set instead of all members.",
+        summary="The primary waits for only one synchronous replica instead of all of them.",
         edits=(
             Edit(
                 "rules.py",
@@ -106,10 +109,7 @@ BUGS = (
     ),
     Bug(
         name="count-the-async-site",
-        summary=(
-            "In hybrid mode, the asynchronous site gets uncommitted entries and counts as the "
-            "synchronous copy."
-        ),
+        summary="In hybrid mode, the primary counts the asynchronous replica as the synchronous one.",
         edits=(
             Edit("rules.py", _THE_REST, "return min(own, others[0])"),
             Edit("replication.py", "core.settings.third_site(peer)", "False"),
@@ -119,7 +119,7 @@ BUGS = (
     ),
     Bug(
         name="degrade-silently",
-        summary="The primary does not mark an acknowledgment with fewer copies as degraded.",
+        summary="The primary does not tell clients that it is degraded when it acknowledges their writes.",
         edits=(Edit("primary.py", "degraded=write.index > full", "degraded=False"),),
         where=Where(modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100}),
         needs=("partition", "kill"),

@@ -75,7 +75,7 @@ BUGS = (
     ),
     Bug(
         name="votes-not-flushed",
-        summary="The node writes the file with its votes and its protection record, but does not flush it.",
+        summary="The node writes the file that contains its votes, but does not flush it.",
         edits=(Edit("storage.py", "self._files.sync_data(self._descriptor)", "pass"),),
         needs=("power-cut", "partition"),
     ),
@@ -88,7 +88,7 @@ BUGS = (
     ),
     Bug(
         name="mark-outlives-the-power",
-        summary="The marker that a power cut should erase is stored on disk, so a power cut looks like a kill.",
+        summary="A restarted node mistakes a power cut for a process crash, and assumes that its log is complete.",
         edits=(
             Edit(
                 "disk_effects.py",
@@ -106,7 +106,7 @@ BUGS = (
     ),
     Bug(
         name="gives-up-though-never",
-        summary="Elections stop waiting for the last primary, although they are configured to wait forever.",
+        summary="An election that is configured to wait forever for the last primary's log proceeds without it.",
         edits=(
             Edit(
                 "election.py",

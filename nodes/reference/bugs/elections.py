@@ -68,17 +68,14 @@ BUGS = (
     ),
     Bug(
         name="forgotten-epoch-begun-again",
-        summary=(
-            "A promoted node increments the highest epoch that it knows, "
-            "so it reuses an epoch after a disk loss."
-        ),
+        summary="After a disk loss, a promoted node starts an epoch whose number has already been used.",
         edits=(_COUNTED_UP,),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),
         needs=("partition", "promote", "disk-loss"),
     ),
     Bug(
         name="election-without-n-minus-k-logs",
-        summary="In semi-sync modes, any majority can elect a primary, even if it lacks an acknowledged write.",
+        summary="In semi-sync modes, a majority can elect a primary even if no voter has all acknowledged writes.",
         edits=(Edit("rules.py", "len(logs) < len(data) - settings.k:", "False:"),),
         where=Where(modes=(Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY), nodes=5),
         needs=("partition", "kill"),
@@ -104,7 +101,7 @@ BUGS = (
     ),
     Bug(
         name="election-without-the-pair",
-        summary="In hybrid mode, the nodes outside the synchronous pair can elect one of themselves.",
+        summary="In hybrid mode, an election can succeed without a vote from either synchronous node.",
         edits=(
             Edit("rules.py", "pair and not logs & pair:", "False:"),
             Edit("election.py", "if settings.third_site(core.name):", "if False:"),
@@ -114,7 +111,7 @@ BUGS = (
     ),
     Bug(
         name="election-without-those-in-sync",
-        summary="An election after degraded writes does not require a vote from a node that was in sync.",
+        summary="An election does not require a vote from a node that the last primary recorded as in sync.",
         edits=(Edit("rules.py", "not logs.intersection(record.in_sync):", "False:"),),
         where=Where(
             modes=(Mode.SYNC, Mode.SEMI_SYNC), settings={"degrade_after_ms": 100, "failover": "witness"}

@@ -33,7 +33,7 @@ class Replica(NodeRole):
         self._fresh_at: deque[tuple[int, int]] = deque(maxlen=1000)
         self._stream: _Stream | None = None
         self._vouch_at: int | None = None
-        """Once flushed up to this index, the log is known to have every entry that this node has acknowledged."""
+        """When the log is flushed up to this index, the node sets its `vouches` flag (see `rules`)."""
         self._lazy_flush = core.settings.mode is Mode.SEMI_SYNC_MEMORY
         self._flush_ns = now + core.settings.flush_every_ns
         self._election_ns = max(now, core.heard_ns) + self._random_timeout_ns()
@@ -91,7 +91,7 @@ class Replica(NodeRole):
             self._stream = None
 
     def installed(self, now: int) -> None:
-        """After installing a snapshot, request the later entries at once, before the primary compacts them."""
+        """After installing a snapshot, immediately request the later entries, before the primary compacts them."""
         self._stream = None
         self._request_stream(now)
 
@@ -184,7 +184,7 @@ class _Stream:
         core.send(primary, follow)
 
     def acknowledge(self, flushed: int, written: int, now: int, *, memory: bool) -> None:
-        """Send the replica's progress if it has changed. A change of `written` counts only if `memory` is set."""
+        """Report progress if `flushed` has changed, or if `written` has changed and `memory` is true."""
         if flushed != self._acknowledged[0] or (memory and written != self._acknowledged[1]):
             self._acknowledged = (flushed, written)
             ack = ms.Appended(

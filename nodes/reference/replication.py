@@ -1,4 +1,4 @@
-"""The primary's side of replication: sends the log to replicas, and tracks which replicas count as copies.
+"""The primary's side of replication: sends the log to replicas, and tracks which replicas have each write.
 
 `LogSender` sends entries and snapshots. Its replication session with one replica is called a *stream*.
 `Protection` maintains the protection record (`rules.Record`), which lists the members and the nodes that are in
@@ -96,7 +96,7 @@ class LogSender:
         elif index := core.snapshots.current:
             core.send(peer, ms.Install(epoch=self.epoch, stream=message.stream, index=index, common=common))
         else:
-            core.snapshots.wanted = True  # the replica asks again soon
+            core.snapshots.wanted = True  # there is no snapshot to offer yet
 
     def send_entries(self, peer: str, upto: int, *, current: bool) -> None:
         """Send the entries up to `upto`, subject to flow control.
@@ -124,7 +124,7 @@ class LogSender:
             core.send(peer, append, blob)
 
     def send_part(self, asked: fx.ReadPart, data: bytes, end: bool) -> None:
-        """Send a part of the snapshot. After the last part, send the entries from there to `Feed.common`."""
+        """Send a part of the snapshot. After the last part, also send the later entries up to `Feed.common`."""
         core, peer, index = self.core, asked.to, asked.index
         if core.log.base > index:
             return  # a newer snapshot has replaced this one, and the entries between them are gone
@@ -138,7 +138,7 @@ class LogSender:
 
 
 CATCH_UP_NS = 1_000_000_000
-"""To leave degraded mode, a primary makes writes wait for all copies again. It gives up after this time."""
+"""The time limit for one attempt to leave degraded mode, and the pause between attempts."""
 
 
 class Protection:

@@ -1,10 +1,9 @@
 """The quorum rules of each replication mode: when a write may be acknowledged, and when an election is won.
 
-The two rules depend on each other. `protected_index` lets the primary acknowledge a write once a sufficient set of
-nodes has it. `obstacle` lets a candidate win once it has a vote from at least one node of every such set. A node
-votes only for a log that is at least as recent as its own. The winner therefore has every acknowledged write,
-unless the mode is `async` or the nodes with the write have lost their disks. This is Raft's leader completeness
-(Ongaro and Ousterhout 2014) with different quorums.
+The primary acknowledges a write once a sufficient set of nodes has it (see `protected_index`). A candidate wins
+once it has a vote from at least one node of every such set (see `obstacle`). A node votes only for a candidate
+whose log is at least as recent as its own. The winner therefore has every acknowledged write, unless the mode is
+`async` or the nodes with the write have lost their disks. This is Raft's leader completeness with other quorums.
 
 In the mode `semi_sync_memory`, a power cut can destroy entries that a replica acknowledged from its page cache.
 Each node therefore has a flag, `vouches`, which is true while its log is known to contain every entry that it has
@@ -30,13 +29,13 @@ class Record:
     members: Mapping[str, str]
     """Maps each member to the ID of its disk. A node with any other disk cannot vote or count as a copy."""
     in_sync: tuple[str, ...] | None = None
-    """The nodes that have every acknowledged write, if the primary is degraded. Elections need one of them."""
+    """In degraded mode, the nodes that have every acknowledged write. A candidate needs one of their votes."""
     joining: str | None = None
     """The member that was just admitted with a new disk. It may vote once a later record clears this field."""
     need: int
     """How many members must vote for a candidate or store this record: a majority, not counting a new member."""
     gave_up: tuple[int, str] | None = None
-    """(epoch, name) if the election for that epoch gave up waiting for the vote of the named former primary."""
+    """Set if an election stopped waiting for a former primary: the election's epoch and that primary's name."""
 
     @property
     def version(self) -> tuple[int, int]:

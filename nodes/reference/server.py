@@ -27,7 +27,7 @@ MAX_UNREAD = 32 << 20
 """A client is disconnected if its unread replies exceed this many bytes."""
 
 MAX_LEVELS = 100
-"""The maximum nesting depth of a request's JSON. Deeper values could be decoded but then fail to be encoded."""
+"""The maximum nesting depth of a request's JSON. It prevents a RecursionError in the encoder."""
 
 
 class Server:

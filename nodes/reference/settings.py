@@ -157,7 +157,7 @@ class NodeSettings:
         return self.names[epoch % ROUND - 1]
 
     def epoch_after(self, epoch: int, *, least: int = 0) -> int:
-        """Return this node's epoch in the first round that comes after `epoch`'s round and is at least `least`."""
+        """Return this node's epoch in the round after that of `epoch`, or in round `least` if that is later."""
         return max(epoch // ROUND + 1, least) * ROUND + self.names.index(self.name) + 1
 
 

@@ -22,7 +22,7 @@ class RejectedError(Exception):
 
 @readonly
 class CommandResult:
-    """A command's return value or error. `unknown` marks a rejected retry whose original may have taken effect."""
+    """A command's return value or error. `unknown` is true if an earlier attempt may have taken effect."""
 
     value: Any = None
     error: str | None = None

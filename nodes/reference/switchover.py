@@ -14,7 +14,7 @@ SHUTS_DOWN = BecomeReplica(reason="it shuts down")
 
 
 class Handover:
-    """A primary's pending step-down. A switchover sets `successor` and the number of the operator's `request`."""
+    """A primary's pending step-down. In a switchover, `request` identifies the operator's request."""
 
     def __init__(self, core: NodeCore, now: int, successor: str | None = None, request: int = 0) -> None:
         self._core = core
@@ -26,8 +26,7 @@ class Handover:
         """Return why the primary cannot step down yet, or None.
 
         A shutdown waits until every connected replica has confirmed the whole log. A switchover waits until the
-        successor has, and until enough nodes are connected to elect it. An election may need more nodes than a
-        write does.
+        successor has confirmed it and enough nodes are connected to elect the successor.
         """
         core = self._core
         peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data

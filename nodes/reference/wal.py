@@ -5,7 +5,7 @@ magic number and the index of its first entry) followed by *frames*, which are e
 with index 0 is a control record, called a *mark*. A mark stores its type in the frame's epoch field, and a log
 index n in the payload. There are three types:
 
-- FLUSHED precedes each batch of entries, and records that the entries up to n were already durable.
+- FLUSHED precedes each batch of entries, and records that the entries up to n were durable before that batch.
 - CUT records that the log was truncated after entry n. The mark is written twice, and flushed each time.
 - BASE begins a segment, and records that a snapshot of the entries up to n replaces all older segments.
 
@@ -204,7 +204,7 @@ class Wal:
     def synced(self, upto: int) -> None:
         """Note that the entries up to `upto` are durable. Raises OSError if the hint cannot be written.
 
-        A full disk is the exception: it is ignored, because the entries are durable even without the hint.
+        A full disk raises no error, because the entries are durable even without the hint.
         """
         while self._retired:
             self._files.close(self._retired.pop())

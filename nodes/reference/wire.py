@@ -90,7 +90,7 @@ def _finite(text: str) -> float:
 
 _decode = json.JSONDecoder(parse_float=_finite, parse_constant=_refuse_number).decode
 _DELETE = 0x7F
-"""`json` escapes this character, and msgspec does not."""
+"""msgspec does not escape this character, so `to_json_fast` falls back to `json`, which does."""
 
 _fast_decode: Callable[[bytes | bytearray], Any] | None = None
 _fast_encode: Callable[[Any], bytes] | None = None

@@ -48,7 +48,7 @@ RESTARTS = ("primary-restarts", "disk-fills", *POWER_CUTS)
 """The scenarios in which the primary restarts without the data that was only in the memory of its process."""
 
 FLUSH_STEP = ("On every node, run in a shell, to flush what the server wrote earlier:", "sync")
-"""An instruction and its shell command. Acked shows them last when it recommends turning flushing on."""
+"""The last step of a fix that turns flushing on: an instruction and its shell command."""
 
 WORD = r"[\w.+-]{1,40}"
 """The pattern of a value that is a single keyword, such as `remote_write`."""
@@ -91,9 +91,9 @@ class Rule(Struct, frozen=True, kw_only=True):
     repeats: bool = False
     """Whether every line that sets the option counts. Otherwise only the last line does."""
     unless: tuple[str, ...] = ()
-    """Other options that disable this rule if the file sets any of them to a harmless value.
+    """Options that disable this rule if the file sets one of them to a value that matches no rule.
 
-    For an option that has rules of its own, a value is harmless if no rule matches it. Otherwise it must be true.
+    If the named option has no rules of its own, the file must turn it on.
     """
 
 
@@ -126,13 +126,13 @@ class Dialect(Struct, frozen=True, kw_only=True):
     canonical: Callable[[str], str]
     """Returns the canonical spelling of an option's name."""
     durable: Mapping[str, str]
-    """The options that affect durability, and their defaults. Acked uses these until a server reports its own."""
+    """The options that affect durability, and their default values."""
     texts: Mapping[str, str]
     """Maps a pattern of option names to the pattern of the values that are safe to copy."""
     left_out: str
     """The pattern of the options that are omitted because they would break the test cluster."""
     needed: Mapping[str, str]
-    """The values that Acked needs to clone, compare and connect to nodes. The user's files cannot change them."""
+    """The option values that Acked depends on. The user's files cannot change them."""
     reserved: tuple[str, ...]
     """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
@@ -174,7 +174,7 @@ class Dialect(Struct, frozen=True, kw_only=True):
         )
 
     def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
-        """Yield the lines that rules examine. Values may be secret, so the matching rule's name replaces each."""
+        """Yield the lines that rules examine. To hide secrets, replace each value with its rule's name."""
         for line in lines:
             value = self.booleans[1] if line.value is None else line.value
             rules = {key: rule for key, rule in self.rules.items() if _matches(rule.names, line.name)}
@@ -247,14 +247,14 @@ class Parameters:
         answers = files.answers if files else ()
         current = {each.name: each.value for each in answers if each.written == self.written.get(each.name)}
         self.values = {**dialect.durable, **self.written, **current}
-        """The effective values. A value that the server reported wins, unless the option has changed since."""
+        """The effective value of each option: the default, the written value, or what a server reported for it."""
         self.matched_rules = self._match_rules(
             config, {dialect.canonical(str(name)) for name in options.parameters}
         )
         """Maps each option that causes a warning to the name of the rule that it matches."""
 
     def cite(self, name: str) -> str:
-        """Return "FILE:LINE: NAME" for an option. If no line sets it, all file names replace FILE:LINE."""
+        """Return "FILE:LINE: NAME" for an option, or "FILES: NAME" if no line sets it."""
         files = self._files or Configuration(files=("the scenario",))
         own = (line for line in self.lines if line.origin != "Acked")
         origins = {**files.left_out, **{line.name: line.origin for line in (*files.watched, *own)}}
@@ -285,7 +285,7 @@ class Parameters:
             f"Acked also read {each}, which is next to your file and overrides it." for each in files.beside
         )
         foreign = (
-            f"{origin} includes an absolute path, so Acked read this host's files and not yours."
+            f"{origin} includes an absolute path, which Acked read on this host and not on your server."
             for origin in files.from_host
         )
         rule_warnings = (

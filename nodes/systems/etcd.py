@@ -50,7 +50,7 @@ class EtcdClient:
         self._http = aiohttp.ClientSession(_url(machine, port))
 
     async def append(self, key: str, element: int) -> Reply:
-        """Append to the list `key`. If `guarded`, use a transaction that checks that no element has a lease."""
+        """Append to the list `key`. If `guarded`, use a transaction whose condition is always true."""
         put = {"key": _encoded(f"{key}/{element}")}
         if not self._guarded:
             await self.call("kv/put", **put)
@@ -226,5 +226,5 @@ def _encoded(text: str) -> str:
 
 
 def _range(key: str) -> dict[str, str]:
-    """Return the key range that holds a list. It ends at "0", which is the next character after "/"."""
+    """Return the range of keys that start with "LIST/". In ASCII, "0" is the character after "/"."""
     return {"key": _encoded(f"{key}/"), "range_end": _encoded(f"{key}0")}

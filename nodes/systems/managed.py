@@ -33,7 +33,7 @@ class _Dialect(NamedTuple):
     error: type[Exception]
     create_table: str
     identity: str
-    """A query that returns "NAME|START|UPTIME", or no row on a read-only server. Restarts do not change NAME."""
+    """A query for the server's name, start time and uptime, joined by "|". A read-only server returns no row."""
     version: str
 
 
@@ -197,7 +197,7 @@ def _dialect_of(url: str) -> _Dialect | None:
 
 
 def _check_url(url: str, dialect: _Dialect) -> None:
-    """Reject a malformed URL without quoting it. The driver's own error could reveal parts of the password."""
+    """Reject a malformed URL. The message omits the URL and the driver's error, which could reveal a password."""
     malformed = UsageError(
         "the URL is malformed: check its parameters, and percent-encode @ / ? # % in values"
     )

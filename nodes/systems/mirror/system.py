@@ -197,9 +197,7 @@ class MirrorSystem(System):
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Promote a side by force. If the side has no data, initialize the application's data first."""
         if not force or node == self._witness:
-            raise OperationFailed(
-                "a side takes over automatically when that is safe, and otherwise only by force"
-            )
+            raise OperationFailed("only a side can be promoted, and only by force")
         machine = self.machines[node]
         if (await self._ask(node))["copy"] == CopyState.BLANK:
             await self._application.initialize(machine, _files(machine))
@@ -215,7 +213,7 @@ class MirrorSystem(System):
         async def has_taken_over() -> bool:
             return (await self.status(node)).role is Role.PRIMARY
 
-        # This idle process detects whether a fault kills the node meanwhile. If so, the node must stay down.
+        # A fault that kills the former primary also kills this idle process. The node must then stay down.
         marker = await old.start(ReplicaGroup.MARKER, ["sleep", "infinity"])
         try:
             await self._processes[old.name].stop()
@@ -314,7 +312,7 @@ def _files(machine: Machine) -> str:
 
 def _source_of(module: str) -> bytes:
     spec = importlib.util.find_spec(module)
-    assert spec is not None and spec.origin is not None, "Acked depends on it"
+    assert spec is not None and spec.origin is not None, "a dependency is missing"
     return Path(spec.origin).read_bytes()
 
 

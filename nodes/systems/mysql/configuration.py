@@ -36,7 +36,7 @@ _SKIPPED = "\0"
 """The value of `log_bin` that represents `skip-log-bin`. The server would read "OFF" as a file name."""
 
 _OTHER_GROUP = "group."
-"""The prefix in warnings about an option group that only some servers read, such as [mysqld@replica]."""
+"""Marks a name as an option group that only some servers read, such as [mysqld@replica]."""
 _OTHER_PROGRAMS = r"(mysqld|mariadbd?)[-_](?![0-9]).*|mysqldump"
 
 _LINE = re.compile(
@@ -122,7 +122,7 @@ _RULES = {
     "engine": Rule(
         names="(default_|enforce_)?storage_engine",
         values="(?!innodb$).+",
-        effect="names an engine that flushes in its own way, and Acked tests only InnoDB",
+        effect="names another storage engine, but Acked tests only InnoDB",
         advice="Remove the line to get a verdict on your InnoDB tables",
     ),
     "no-innodb": Rule(
@@ -219,7 +219,7 @@ def filter_for_version(files: Configuration, version: str) -> Configuration:
 def unlisted_options(flavor: Flavor, files: Configuration, listing: str, version: str) -> list[str]:
     """Return the options in `files` that Acked does not copy and that `listing` (the output of `--help`) lacks.
 
-    These options may be invalid. The caller must try them on the server, which also accepts some unlisted options.
+    The caller must try these options on the server, because `--help` omits some valid options.
     If `files` load a plugin that Acked does not load, an unlisted option may belong to that plugin. In that case,
     only likely misspellings of listed options are returned.
     """
@@ -389,7 +389,7 @@ MYSQL = Flavor(
         {
             "gtid_mode": "ON",
             "enforce_gtid_consistency": "ON",
-            "replicate_same_server_id": "1",  # a former primary that starts empty replays its own transactions
+            "replicate_same_server_id": "1",  # lets a wiped former primary fetch its own transactions
             "innodb_redo_log_capacity": "8M",
             **dict.fromkeys(("performance_schema", "mysqlx", "auto_generate_certs"), "0"),
         },

@@ -105,7 +105,7 @@ class GaleraSettings(BaseSettings):
         )
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Describe a node's settings from its variables, `shown`. Omit provider options the user did not set."""
+        """Describe a node's settings, given its variables. Omit provider options that the user did not set."""
         own = {**shown, PROVIDER_OPTIONS: join_options(self.provider)}
         return [*self.parameters.describe(own), ServerSetting("version", shown["version"], "the server")]
 
@@ -125,7 +125,7 @@ class GaleraSettings(BaseSettings):
                 source=f"{_MANUAL}galera-parameters.html#pc-ignore-sb",
             )
         yield Risk(
-            effect="A node that shuts down leaves the quorum, so the last node acknowledges writes alone. "
+            effect="Each clean shutdown shrinks the quorum, so the last node acknowledges writes alone. "
             "Stop the clients before you stop the second-to-last node.",
             fault_scenarios=("replicas-stopped",),
             source=f"{_MANUAL}weighted-quorum.html",
@@ -146,7 +146,7 @@ class GaleraSettings(BaseSettings):
         if _PROVIDER_PATH not in fix:
             return found
         off = join_options(dict.fromkeys(self._no_quorum, "false"))
-        # The user must edit the existing line. A replacement line would lack the options that Acked did not copy.
+        # Acked copies only some provider options, so it cannot print a complete new value for the option file.
         steps = (
             ("On every node, run in SQL:", f"SET GLOBAL {PROVIDER_OPTIONS} = '{off}';"),
             (f"On every node, delete these from {PROVIDER_OPTIONS} in the option files:", *self._no_quorum),
@@ -174,7 +174,7 @@ _STATUS = (  # with `wsrep_sync_wait`, even SHOW can need a quorum
 )
 _STATE = "data/grastate.dat"
 _TRANSFER = "data/sst_in_progress"
-_LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")  # PIDs are reused after a reboot
+_LEFTOVERS = (_TRANSFER, "data/rsync_sst.pid", "data/wsrep_sst.pid")
 _OWN_SYNC = 'sync() { command sync --file-system "$HOME"; }\n'
 """Makes the state transfer script flush only its own disk. A plain `sync` would flush every node on the host."""
 
@@ -291,7 +291,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         self._process, self._has_answered = process, False
         if self._marker.returncode is not None:
             await process.stop(grace_s=0)
-        # Poll instead of calling `process.wait`, which would make Acked treat a crash as an expected exit.
+        # Poll, because Acked does not report the crash of a process on which `wait` was called.
         while process.returncode is None:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         return process.returncode
@@ -319,7 +319,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
     modes = (Mode.SEMI_SYNC_MEMORY, Mode.ASYNC)
     read_config = GALERA.dialect.read
     refusal = REFUSAL
-    failover_by = "Acked's proxy, and Acked's operator once the quorum is gone"
+    failover_by = "Acked's proxy; if the quorum is lost, Acked bootstraps the cluster"
     switchover_by = "Acked's proxy"
 
     def __init__(self, config: SystemConfig) -> None:
@@ -375,7 +375,7 @@ class GaleraSystem(SqlSystem[GaleraServer]):
             )
         listed = shown["incoming_addresses"].split(",")
         view = self._views[node] = {name for name, each in self._servers.items() if each.endpoint in listed}
-        # In a split brain, this node and the writer are missing from each other's views. Keep the current writer.
+        # Do not change the writer in a split brain, where this node and the writer do not list each other.
         writers_view = self._views.get(self._writer, {node})
         if self._formed and (not writers_view or (self._writer not in view and node in writers_view)):
             self._write_to(node)

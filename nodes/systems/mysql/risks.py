@@ -105,7 +105,7 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
     if off := next((name for name in sides if not is_on(values[name])), None):
         effect = "This option is off, or its plugin is not loaded, so commits do not wait for a replica."
         # A `loose` option whose plugin is missing can be "ON" in the file, yet off on the server. The fix then
-        # sets it to 1. Another "ON" would equal the file's value, so Acked would still treat the option as off.
+        # uses 1, because Acked keeps the value that the server reported until the written value changes.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
@@ -175,9 +175,9 @@ def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
     )
     yield Risk(
-        effect="Acked did not see SET GLOBAL, the server's command line, or how your "
+        effect="Acked did not see changes made with SET GLOBAL, the server's command line, or how your "
         "replicas are set up. Its own replicas use GTIDs and have no delay."
-        + " It sees SET PERSIST only in a mysqld-auto.cnf that you name or put next to your file."
+        + " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
         * is_mysql
     )
 

@@ -83,7 +83,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         return (await self._run(self.programs[0], "--version")).partition(" Ver ")[2]
 
     async def _check_options(self, files: Configuration, version: str) -> None:
-        """Raise NodeError if the server rejects an option. Options that Acked omits are checked by name only."""
+        """Raise NodeError if the server rejects an option. For options that are not copied, check only names."""
         # Without an explicit --datadir, MariaDB would open the host's own data directory.
         server, directories = self.programs[0], self._directories("")
         await self._run(server, *directories, *self._parameters(), *self.dry_run)
@@ -92,7 +92,7 @@ class BaseServer(abc.ABC, Generic[SettingsT]):
         try:
             await self._run(server, *(f"--{name}=" for name in names), *directories, *self.dry_run)
         except NodeError as error:
-            if re.search("unknown (variable|option)", str(error)):  # any other error is about the empty value
+            if re.search("unknown (variable|option)", str(error)):  # ignore errors about the empty values
                 raise
 
     async def _unpack_empty(self) -> None:
@@ -187,7 +187,7 @@ class BinlogServer(BaseServer[BinlogSettings], SqlServer):
             # With semi-sync still enabled, a demoted primary would wait for replicas of its own.
             waits = [f"SET GLOBAL {self._settings.source}_enabled = 0"] * self._settings.semi_sync
             await self.execute("STOP REPLICA", "RESET REPLICA ALL", *waits, self._change_source(source))
-        await self.execute("START REPLICA")  # as the server does by default when it restarts
+        await self.execute("START REPLICA")
 
     async def link(self) -> dict[str, Any]:
         """Return SHOW REPLICA STATUS with MySQL's column names. It is empty if the server is not a replica."""

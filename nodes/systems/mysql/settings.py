@@ -45,7 +45,7 @@ _MODELS = {
     "repeatable-read": "read-committed",
     "serializable": "serializable",
 }
-"""The consistency model of each isolation level. At repeatable read, InnoDB's writes ignore the snapshot."""
+"""The model that each isolation level guarantees. InnoDB's repeatable read allows lost updates."""
 
 
 class BinlogOptions(ReleaseOptions, frozen=True):
@@ -137,10 +137,10 @@ class BinlogSettings(BaseSettings):
         return f"{self.source}_{name.format('slave' if self.source.endswith('master') else 'replica')}"
 
     def describe(self, shown: Mapping[str, str]) -> Sequence[ServerSetting]:
-        """Describe a primary's settings from its variables, `shown`. Missing semi-sync variables count as off."""
+        """Describe a primary's settings, given its variables. Missing semi-sync variables count as off."""
         sides = {f"{side}_enabled": "OFF" for side in (self.source, self.replica)}
         found = [
-            replace(each, origin=f"{each.origin}; Acked keeps it on the primary only")
+            replace(each, origin=f"{each.origin}; Acked enables it on the primary only")
             if self.semi_sync and each.name == f"{self.source}_enabled"
             else each
             for each in self.parameters.describe({**sides, **shown}, ("server_id", "read_only"))
@@ -162,7 +162,7 @@ class BinlogSettings(BaseSettings):
         if self.semi_sync and is_on(self.parameters.values[self.of_source("wait_no_{}")]):
             yield (
                 f"{self.parameters.cite(f'{self.source}_enabled')} belongs on the primary only, and Acked "
-                "turned it off on the replicas. If it is on, a replica that logs its updates stalls until "
+                "turned it off on the replicas. Otherwise, a replica that logs its updates would stall until "
                 f"{self.of_source('timeout')} has passed."
             )
         yield from super()._warnings()

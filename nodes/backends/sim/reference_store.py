@@ -1,8 +1,7 @@
 """Runs the reference store (Acked's own database) on a simulated machine, and reports its durable log entries.
 
-A node prints a `stored` event when it has flushed log entries, but a buggy node may print it too early. The
-simulator therefore suppresses those events, and emits its own at the instant when an entry would survive a power
-cut. It emits no event for entries that the node has already reported as `truncated`.
+A node prints a `stored` event after it has flushed log entries, but a buggy node may do so too early. The
+simulator therefore suppresses those events, and emits its own as soon as an entry would survive a power cut.
 """
 
 import json

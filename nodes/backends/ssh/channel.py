@@ -4,7 +4,7 @@
 or is silent for QUIET_S, the channel reconnects with backoff, and `nodes.agent.protocol` delivers the pending
 messages exactly once. After GONE_S without a connection, the channel gives up, and every call raises NodeError.
 
-An agent that has no connection for `patience_s` seconds heals its faults, cleans up its host and exits.
+After `patience_s` seconds without a connection, an agent heals all injected faults, cleans up its host and exits.
 """
 
 import asyncio
@@ -83,7 +83,7 @@ class SshTransport:
             self._queue.put(data)
 
     def finish(self) -> None:
-        """Send end-of-file after the queued data, which makes the other side exit."""
+        """Send end-of-file after the queued data."""
         self._queue.put(None)
 
     def close(self) -> None:
@@ -121,8 +121,8 @@ def agent_code() -> source_code.Package:
 def agent_command(host: Host, *, password: bool) -> str:
     """Return the shell command that runs `nodes.agent.bootstrap`.
 
-    With `password`, sudo reads a password from standard input; the command never contains a secret. The login
-    shell expands SSH_CONNECTION, because sudo removes it from the environment.
+    With `password`, sudo reads a password from standard input; the command never contains a secret.
+    SSH_CONNECTION is passed as an argument, because sudo removes it from the environment.
     """
     source = Path(bootstrap.__file__).read_text()
     argv = interpreter.command(
@@ -191,8 +191,8 @@ class _Handshake:
         line = last_line(self._err)
         reason = line or f"exit status {status}"
         if self._host.sudo and (not line or "sudo" in line):
-            fix = "" if self._password_sent else f"; allow it without a password, or set {SUDO_PASSWORD}"
-            return f"sudo is refused: {reason}{fix}"
+            fix = "" if self._password_sent else f"; allow passwordless sudo, or set {SUDO_PASSWORD}"
+            return f"sudo failed: {reason}{fix}"
         return f"the agent cannot be started: {reason}"
 
 
@@ -201,7 +201,7 @@ GREET_S = 30.0
 """The minimum timeout for an agent to start and to answer the harness's first frame (`hello`)."""
 QUIET_S = 8.0
 GONE_S = 30.0
-"""This must be less than `patience_s`, so that the harness gives up before the agent exits."""
+"""How long the harness tries to reconnect. It must be less than `patience_s`, after which the agent exits."""
 CALL_S = 120.0
 _CLOCK_TRIES = 4
 _FAST_ROUND_TRIP_NS = 1_000_000
@@ -254,7 +254,7 @@ class AgentConnection:
             self.transport.finish()  # make the remote process that serves this connection exit
             await self.ends_within(_LEAVE_S)
             raise NodeError(
-                f"{name}: {why}; wait until that run ends or, if it crashed, until its patience_s has passed"
+                f"{name}: {why}; wait until the other run ends, or for patience_s seconds if it crashed"
             )
         return self.greeting
 
@@ -293,7 +293,7 @@ class AgentChannel:
     ) -> None:
         self.host = cast(HostService, _Proxy(self._call, ()))
         self.left_clean = False
-        """True once `close` has confirmed that the agent healed its faults and exited."""
+        """True once `close` has confirmed that the agent healed all faults and exited."""
         self._name = name
         self._connect = connect
         self._threads = threads
@@ -325,7 +325,7 @@ class AgentChannel:
         self._stream, self._instance = ReliableStream(), None
 
     async def close(self) -> None:
-        """Make the agent heal its faults and exit, and then disconnect. Idempotent; raises NodeError."""
+        """Make the agent heal all faults and exit, and then disconnect. Idempotent; raises NodeError."""
         await self._stop_tasks()
         if self._instance is None or self._closed:
             return
@@ -335,7 +335,7 @@ class AgentChannel:
                 await self._join()
         if self._connection is None:
             state = self._gone or "is out of reach"
-            raise NodeError(f"{self._name} {state}; the host heals itself after {self._patience_s:g} s")
+            raise NodeError(f"{self._name} {state}; its agent will clean up after {self._patience_s:g} s")
         try:
             self._connection.transport.send(encode({"over": True}))
             if not await self._connection.ends_within(_END_S):
@@ -393,8 +393,8 @@ class AgentChannel:
             self._send(self._stream.resend(greeting["received"]))
         else:
             self._lose(
-                "has a new agent, so all its processes are gone: the host restarted, or it was out of reach "
-                f"for {self._patience_s:g} s and healed itself"
+                "has a new agent and none of its earlier processes: the host restarted, or the old agent "
+                f"exited after {self._patience_s:g} s without a connection"
             )
 
     async def _disconnect(self) -> None:
@@ -482,6 +482,6 @@ async def _retry(join: Callable[[], Awaitable[None]], why: str) -> str | None:
 
 
 def _remote_error(name: str, kind: str, text: str) -> AckedError:
-    """Recreate an error that the agent raised. DirectoryError is only for local paths, so it becomes NodeError."""
+    """Recreate an error that the agent raised. A DirectoryError becomes a NodeError."""
     known = {"NodeError": NodeError, "DirectoryError": NodeError, "MissingError": MissingError}
     return known.get(kind, HarnessError)(text if text.startswith(name) else f"{name}: {text}")

@@ -41,8 +41,8 @@ from nodes.backends.ssh.network import AddressHint, HostNetwork, choose_addresse
 class SshMachine(AgentMachine):
     """A machine on a remote host.
 
-    Its processes have their own PID namespace, mounts and /dev/shm, and share everything else with the host. A
-    simulated power cut kills the processes without notifying their peers, and discards unflushed data.
+    The machine has its own PID namespace, mounts and /dev/shm, and shares everything else with the host. A
+    simulated power cut kills its processes without notifying their peers, and discards unflushed data.
     """
 
     software = ""
@@ -123,7 +123,7 @@ class SshCluster(HostNetwork):
     def __init__(self, config: ClusterConfig, hosts: Hosts, make: MakeMachine = SshMachine) -> None:
         if len(hosts.hosts) < len(config.names):
             raise UsageError(
-                f"{len(config.names)} nodes need as many hosts, but only {len(hosts.hosts)} were given"
+                f"{len(config.names)} nodes need one host each, but only {len(hosts.hosts)} were given"
             )
         self._ports = dict(config.ports)
         self.missing = {capability.__name__: why for capability, why in _ELSEWHERE.items()}
@@ -170,7 +170,7 @@ class SshCluster(HostNetwork):
         return await asyncio.shield(self._lost)
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
-        # The clients accept no connections, so connect from them instead. A TCP handshake tests both directions.
+        # The clients accept no connections, so reverse the probe. A TCP handshake tests both directions.
         if target == CLIENTS:
             source, target = target, source
         probe = connects if source == CLIENTS else self._agents[source].reach
@@ -240,7 +240,7 @@ class SshCluster(HostNetwork):
                 await machine.host.clock()
         except (AckedError, TimeoutError) as error:
             raise NodeError(
-                f"{name}: a partition disconnects its agent, which Acked needs to heal the partition; give the "
+                f"{name}: a partition would also disconnect Acked from this host; give the "
                 "machines a network (`address`) that is separate from the one for SSH"
             ) from error
         if await self.reach(CLIENTS, name):

@@ -114,13 +114,13 @@ class Login:
 
 
 def _dial_first_hop(first: fabric.Connection) -> None:
-    """Open the socket for paramiko, which would give up as soon as one of the host's addresses timed out."""
+    """Open the socket here, because paramiko gives up as soon as one of a host's addresses times out."""
     sock = _Proxy(first.gateway) if first.gateway else dial(first.host, int(first.port), limit_s=_CONNECT_S)
     first.gateway, first.connect_kwargs = None, {**first.connect_kwargs, "sock": sock}
 
 
 class _Proxy(paramiko.ProxyCommand):
-    """A ProxyCommand that also receives the environment variables that Acked unsets during a run."""
+    """A ProxyCommand that runs with the environment in which Acked was started."""
 
     def __init__(self, command: str) -> None:
         self.cmd, self.timeout, pipe = shlex.split(command), None, subprocess.PIPE
@@ -138,11 +138,11 @@ def _explain(error: Exception, connection: fabric.Connection, files: list[Path])
             return f"your SSH private key is encrypted: add it to ssh-agent (ssh-add), or set {PASSPHRASE}"
         case paramiko.AuthenticationException():
             return (
-                f"{connection.user} is refused at {place}: none of the keys was accepted"
+                f"{connection.user} cannot log in at {place}: none of the keys was accepted"
                 f"{', nor the password' if os.environ.get(PASSWORD) else ''} ({error})"
             )
         case socket.gaierror():
-            return f"{connection.host} is not known: {error.strerror}"
+            return f"cannot resolve {connection.host}: {error.strerror}"
         case TimeoutError():
             return f"no answer from {place} within {_CONNECT_S} s"
         case OSError():

@@ -1,10 +1,10 @@
 """Chooses the addresses of remote hosts, and injects partitions and packet faults between them.
 
-A host may have several addresses, so each is probed to find one that the other hosts and the clients can reach.
+A host may have several addresses. Each is probed to find one that the other hosts and Acked's clients can reach.
 Addresses that several hosts have in common, such as that of a container bridge, are ignored.
 
-A link is one direction between two hosts. The receiving host drops, delays and counts the link's packets. For a
-link to the clients, the sending host does so, because Acked changes nothing on the host where the clients run.
+A link is one direction between two hosts. The receiving host drops, delays and counts the link's packets. Packets
+to the clients are handled by the sender instead, because Acked changes nothing on the clients' host.
 Acked controls each remote host through a helper process, called the agent.
 """
 
@@ -114,7 +114,7 @@ async def choose_addresses(
 
 
 def address_map(hosts: Mapping[str, HostAddresses], chosen: Mapping[str, str], probes: Probes) -> AddressMap:
-    """Build an `AddressMap`. Raises NodeError if two hosts share an address, since partitions work by address."""
+    """Build an `AddressMap`. Raises NodeError if two hosts share an address."""
     seen = {link: found[chosen[link[1]]] for link, found in probes.items()}
     clients = {name: seen[CLIENTS, name] for name in hosts}
     machines = {}
@@ -139,8 +139,8 @@ def _explain(failed: Sequence[Link], addresses: Mapping[str, str], port: int) ->
     for source, target in failed:
         if source == CLIENTS:
             return (
-                f"{target} cannot be reached from here at {addresses[target]}, port {port}; the clients run "
-                "here, so open the firewall for them, or set another `address` for the host"
+                f"{target} cannot be reached from this computer at {addresses[target]}, port {port}; "
+                "open the host's firewall, or set another `address` for the host"
             )
     pairs = ", ".join(f"{source} - {target} ({addresses[target]})" for source, target in failed[:8])
     return f"no answer on port {port} between {pairs}: open the hosts' firewalls, or name other addresses"

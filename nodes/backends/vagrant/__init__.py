@@ -1,1 +1,1 @@
-"""The backend `vagrant`, which uses virtual machines. Each has its own kernel, clocks, disks and power."""
+"""The backend `vagrant`, which runs each node on a virtual machine."""

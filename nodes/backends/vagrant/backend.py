@@ -42,7 +42,7 @@ _EMULATED_FAULT_SCENARIOS = (
 _EMULATED_MODES = (Mode.ASYNC, Mode.SEMI_SYNC, Mode.SYNC)
 _TIME_LIMIT_S = 12.0
 _EMULATED_SERVER_TIMEOUT_S = 5.0
-"""The server-side timeout. It is long to avoid reconnects: logging in all clients takes seconds when emulated."""
+"""The server-side timeout. A shorter one would cause reconnects, which take seconds on an emulated CPU."""
 _EMULATED_TIMEOUT_S = 11.0
 _EMULATED_RATE = 60.0
 """Operations per second. At a higher rate, an emulated CPU would have no time left for Acked's own commands."""
@@ -98,11 +98,11 @@ def _require(nodes: int) -> VirtualMachines:
     vms = lifecycle.require()
     if vms.settings.nodes < nodes:
         raise UsageError(
-            f"{nodes} nodes need as many machines, but only {vms.settings.nodes} are up: "
+            f"{nodes} nodes need one machine each, but only {vms.settings.nodes} are up: "
             "run `acked cluster down --vagrant` first"
         )
     if not vms.complete():
-        raise UsageError("`acked cluster up --vagrant` has not finished: run it again, or run `down`")
+        raise UsageError("`acked cluster up --vagrant` has not finished: run it again")
     return vms
 
 
@@ -170,20 +170,18 @@ def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: Guest
     if not accessible:
         problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
         return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
-    assert emulated is not None and native is not None, "both runs are made if the device can be opened"
+    assert emulated is not None and native is not None, "both results are required"
     if native.error:
         return Kvm(False, f"{DEVICE} can be opened, but {native.error}: processors are emulated")
     if not emulated.error and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):
-        slower = (
-            f"a guest is slower with it ({native.seconds:.1f} s) than emulated ({emulated.seconds:.1f} s)"
-        )
+        slower = f"KVM ({native.seconds:.1f} s) is slower than emulation ({emulated.seconds:.1f} s)"
         return Kvm(False, f"{DEVICE} can be opened, but {slower}: processors are emulated")
     return Kvm(True, f"{DEVICE} is usable: a guest took {native.seconds:.1f} s with it")
 
 
 def boot_sector(*, rounds: int, exits: int) -> bytes:
     """Return a real-mode boot sector that loops `rounds` times, causes `exits` VM exits, and then ends QEMU."""
-    assert 0 < rounds < 1 << 32 and 0 < exits < 1 << 32, "both are counted in a register, down to zero"
+    assert 0 < rounds < 1 << 32 and 0 < exits < 1 << 32, "each count must be positive and fit in 32 bits"
     load_ecx, count_down = b"\x66\xb9", b"\x66\x49"  # mov ecx, …; dec ecx
     code = b"".join(
         [
@@ -246,7 +244,7 @@ def prepare(
 
     If `box` is empty, build a box that includes `packages`, which takes minutes the first time. If the user is
     root and Acked built the box, the cluster gets its own libvirt daemon in an isolated network. Other boxes need
-    to download software, so they use the host's daemon and network. Raises UsageError or MissingError.
+    internet access, so they use the host's daemon and network. Raises UsageError or MissingError.
     """
     libvirt = provider is Provider.LIBVIRT
     if not box and not libvirt:

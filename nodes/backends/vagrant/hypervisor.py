@@ -2,7 +2,7 @@
 
 libvirt normally uses global directories, a socket, bridges and firewall rules. This daemon runs in Linux
 namespaces with private versions of all of these. When the process that created the namespaces exits, the kernel
-removes all virtual machines, networks and mounts. Programs reach the daemon by entering the namespaces.
+removes the daemon's virtual machines, networks and mounts. Programs reach the daemon by entering the namespaces.
 """
 
 import fcntl
@@ -110,7 +110,7 @@ class PrivateHypervisor:
         return int(self._lock.read_text() or 0)
 
     def _answers(self) -> bool:
-        # `_serve` creates `log` once the namespaces exist. Before that, virsh might reach the host's own libvirtd.
+        # This directory appears once the namespaces exist. Before that, virsh might reach the host's libvirtd.
         if not (self._directory / "log").exists():
             return False
         argv = [*self.inside(), find("virsh"), "--connect", URI, "version"]

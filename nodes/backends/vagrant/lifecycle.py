@@ -25,7 +25,7 @@ from nodes.backends.vagrant.vagrant_cli import OnProgress, Vagrant, VagrantHost
 _RESERVED = "ACKED_VAGRANT_RESERVED"
 """This environment variable tells child processes that their parent already holds the cluster's lock."""
 _BOOT_S = 600.0
-"""An emulated machine may take minutes to boot on a busy host."""
+"""The boot timeout. An emulated machine may take minutes to boot on a busy host."""
 _PATIENCE_S = 120.0
 """If Acked's helper process on a machine cannot reach the harness for this long, it heals all faults and exits."""
 _TRY_S = 60.0
@@ -34,7 +34,7 @@ _TAIL_LINES = 15
 _NODES_FILE = "nodes.yaml"
 _NODES_FILE_HEAD = """\
 # Lists the virtual machines of `acked cluster up --vagrant`, so that they can be used as SSH hosts:
-# acked run SCENARIO --nodes-file THIS
+# acked run SCENARIO --nodes-file nodes.yaml
 """
 
 
@@ -118,7 +118,7 @@ class VirtualMachines:
         self.dirty_marker(name).unlink(missing_ok=True)
 
     def dirty_marker(self, name: str) -> Path:
-        """Return the path of the file that marks a machine as dirty until a run has cleaned the machine up."""
+        """Return the path of a file that a run creates before it uses a machine, and removes after cleanup."""
         return self.directory / f"{name}.spoilt"
 
     async def down(self, on_progress: OnProgress) -> None:
@@ -187,7 +187,7 @@ def remove(on_progress: OnProgress) -> bool:
 def lock_cluster() -> Iterator[bool]:
     """Lock the cluster; raises UsageError if another command has the lock.
 
-    Yield False if a parent process already holds the lock for this command, and True otherwise.
+    Yield False if a parent process already holds the lock, and True otherwise.
     """
     path = settings.cache() / "cluster.lock"
     if os.environ.get(_RESERVED) == str(path):
@@ -200,7 +200,7 @@ def lock_cluster() -> Iterator[bool]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise UsageError("another command uses the virtual machines: wait until it has ended") from error
+            raise UsageError("another command is using the virtual machines: wait until it ends") from error
         os.environ[_RESERVED] = str(path)
         try:
             yield True

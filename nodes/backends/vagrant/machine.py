@@ -23,7 +23,7 @@ class VagrantMachine(SshMachine):
     without contacting the agent.
     """
 
-    seal = "a disk of the virtual machine, made for the cluster and blank when a run begins"
+    seal = "a virtual disk that belongs to the cluster and is blank when a run begins"
     caching_s = 1.0
 
     def __init__(self, *arguments: Any, vms: VirtualMachines, network: HostNetwork) -> None:
@@ -149,9 +149,9 @@ class VagrantMachine(SshMachine):
             raise NodeError(f"{self.name} has no power")
 
     async def _before_outage(self) -> None:
-        """Save the agent's fault counts, and prepare it for the power cut.
+        """Save the fault counts, and prepare the agent for the power cut.
 
-        If the agent emulates a volatile write cache, it first writes the flushed data to the underlying disk.
+        An emulated write cache keeps even flushed data in memory, so that data is now copied to the real disk.
         """
         with suppress(NodeError):  # a badly broken disk cannot report its counts
             self._earlier_counts.update(await self._effect_counts())
@@ -164,7 +164,7 @@ class VagrantMachine(SshMachine):
 class VagrantCluster(SshCluster):
     """A run's cluster on virtual machines that exist already.
 
-    A machine is first reset if the previous run did not clean it up, or if its agent does not start.
+    Before the run, a machine is reset if the previous run did not clean it up, or if its agent does not start.
     """
 
     backend = "vagrant"

@@ -1,7 +1,7 @@
 """Controls the power and the snapshots of virtual machines.
 
-Acked calls libvirt directly, which takes a fraction of a second. Other providers go through Vagrant
-(`nodes.backends.vagrant.vagrant_cli`), which takes seconds.
+With the libvirt provider, Acked calls virsh, which takes a fraction of a second. With other providers, it calls
+Vagrant, which takes seconds.
 """
 
 from collections.abc import Callable, Sequence

@@ -22,7 +22,7 @@ MEMORY_MIB = 384
 
 PATIENCE_S = 60.0
 EMULATED_PATIENCE_S = 240.0
-"""An emulated machine may take minutes to boot on a busy host."""
+"""Extra time to wait for an emulated machine, which may take minutes to boot."""
 
 
 class Provider(enum.StrEnum):
@@ -107,7 +107,9 @@ def load(directory: Path) -> VagrantSettings | None:
     except FileNotFoundError:
         return None
     except msgspec.MsgspecError as error:
-        raise DamagedError(f"{_file(directory)}: {error}; remove it after `vagrant destroy`") from error
+        raise DamagedError(
+            f"{_file(directory)}: {error}; run `vagrant destroy` and delete this file"
+        ) from error
 
 
 def _file(directory: Path) -> Path:

@@ -32,7 +32,7 @@ class Message(NamedTuple):
 
 
 def parse_message(line: str) -> Message | None:
-    """Parse a line, or return None if it is not a message. Programs that Vagrant starts can print such lines."""
+    """Parse a line of Vagrant's output, or return None if it is not a message."""
     time, *rest = line.rstrip("\n").split(",")
     if not time.isdigit() or len(rest) < 2:
         return None
@@ -89,7 +89,7 @@ class VagrantHost(Struct, frozen=True, kw_only=True):
 
 
 def parse_ssh_config(text: str) -> tuple[VagrantHost, ...]:
-    """Return the hosts in order; raises NodeError for malformed output."""
+    """Parse the output of `vagrant ssh-config`; raises NodeError."""
     blocks: list[tuple[str, dict[str, list[str]]]] = []
     for number, line in enumerate(text.splitlines(), start=1):
         try:

@@ -78,7 +78,7 @@ async def refused(local: LocalCluster) -> None:
     (lab.directory / "authorized").write_text("")
     said = await complaint(lab, lab.hosts())
     assert said.startswith(
-        "n1 (root@10.77.0.1): root is refused at 10.77.0.1:22: none of the keys was accepted"
+        "n1 (root@10.77.0.1): root cannot log in at 10.77.0.1:22: none of the keys was accepted"
     )
     await lab.stop_sshd("n1")
     assert (await complaint(lab, lab.hosts())).startswith(
@@ -125,7 +125,7 @@ async def sudo_password(local: LocalCluster) -> None:
     lab = await Lab.build(local, sudo_rule="ALL=(ALL) ALL")
     hosts = lab.hosts(user=USER, sudo=True)
     said = await complaint(lab, hosts)
-    assert "sudo is refused: sudo: a password is required" in said
+    assert "sudo failed: sudo: a password is required" in said
     assert login.SUDO_PASSWORD in said
     os.environ[login.SUDO_PASSWORD] = "wrong"
     assert "sudo rejected the password" in await complaint(lab, hosts)
@@ -144,7 +144,7 @@ def test_a_sudo_password_works_and_is_never_shown(tmp_path: Path) -> None:
 
 async def sudo_refused(local: LocalCluster) -> None:
     lab = await Lab.build(local, sudo_rule="ALL=(ALL) NOPASSWD: /bin/true")
-    assert "n1 (tester@10.77.0.1): sudo is refused: sudo: " in await complaint(
+    assert "n1 (tester@10.77.0.1): sudo failed: sudo: " in await complaint(
         lab, lab.hosts(user=USER, sudo=True)
     )
 
@@ -266,7 +266,7 @@ async def killed(local: LocalCluster) -> None:
         n1 = cluster.machines["n1"]
         await n1.start("store", ["sleep", "4242"])
         await lab.run("n1", ["pkill", "-KILL", "--newest", "-f", "agent-.* serve"])
-        assert "n1 has a new agent, so all its processes are gone" in await cluster.lost()
+        assert "n1 has a new agent and none of its earlier processes" in await cluster.lost()
         assert await lab.run("n1", ["pgrep", "-f", "sleep 4242"]) == ""
 
 

@@ -43,7 +43,7 @@ def test_a_signal_while_the_machines_boot_leaves_none(tmp_path: Path, ending: si
         try:
             wait_until(booting, "a console")
             second = subprocess.run(argv, cwd=tmp_path, capture_output=True, check=False, text=True)
-            assert "another command uses the virtual machines" in second.stderr
+            assert "another command is using the virtual machines" in second.stderr
             assert host() != before
         finally:
             command.send_signal(ending)

@@ -165,7 +165,7 @@ def test_a_restarted_agent_means_that_the_machine_is_given_up() -> None:
         asked = asyncio.ensure_future(channel.host.one())
         await asyncio.sleep(0)
         agent.lines[-1].cut()
-        with pytest.raises(NodeError, match="n1 has a new agent, so all its processes are gone"):
+        with pytest.raises(NodeError, match="n1 has a new agent and none of its earlier processes"):
             await asked
         assert len(ends.gone) == 1
         with pytest.raises(NodeError, match="has a new agent"):

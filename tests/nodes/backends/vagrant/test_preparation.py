@@ -117,7 +117,7 @@ def test_machines_that_the_user_brought_up_stay(calls: list[str]) -> None:
     with VagrantBackend().provision(3, print):
         pass
     with (
-        pytest.raises(UsageError, match="5 nodes need as many machines"),
+        pytest.raises(UsageError, match="5 nodes need one machine each"),
         VagrantBackend().provision(5, print),
     ):
         pass
@@ -147,7 +147,10 @@ def test_a_failed_removal_is_reported_and_raises_no_error(
 def test_one_command_at_a_time_has_the_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     with lifecycle.lock_cluster(), monkeypatch.context() as stranger:
         stranger.delenv("ACKED_VAGRANT_RESERVED")
-        with pytest.raises(UsageError, match="another command uses"), VagrantBackend().provision(3, print):
+        with (
+            pytest.raises(UsageError, match="another command is using"),
+            VagrantBackend().provision(3, print),
+        ):
             pass
 
 

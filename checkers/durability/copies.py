@@ -1,22 +1,22 @@
-"""Checks that each write was stored on as many nodes as the system guarantees before it was acknowledged.
+"""Checks that, before each write was acknowledged, it was stored on as many nodes as the system guarantees.
 
-Too few copies are a violation even if nothing crashes. The evidence is the faults and the node events, which are
-the nodes' own reports of what they stored. The rules are:
+Too few copies are a violation even if nothing crashes. The checker counts copies from the injected faults and the
+node events, in which each node reports what it has stored:
 
 - A copy counts if its node reported it before the acknowledgement, even if a fault then destroyed the copy.
-- A copy that was not reported did not exist, unless events may be missing. A process emits its events in order,
-  so they are complete if one that it emitted after the acknowledgement was received.
+- An unreported copy did not exist, provided that none of the node's events are missing. A process emits events in
+  order, so none are missing if Acked received an event that the process emitted after the acknowledgement.
 - A node had no copy if it was down, paused or isolated from the write's invocation until its acknowledgement.
 - A node had no copy on disk if its flushes were stalled for that whole time, whatever it reports.
-- Otherwise the copy is unknown. If the guarantee depends on unknown copies, the result is inconclusive.
-- While a disk fakes its flushes, it is assumed to store every write, so that the node is not blamed for the fault.
-- Some systems may *degrade*, that is, continue with fewer copies. An acknowledgement marked as degraded guarantees
-  copies on the primary's disk and on the replicas that were in sync at some moment during the write.
-- If the system degrades without telling clients, any fault may have made it degrade. Only the primary's copy is
-  then guaranteed. This rule ignores stalls and partitions that are much shorter than the system's timeouts.
+- In any other case, a copy may or may not have existed. If the verdict depends on it, the result is inconclusive.
+- While a fault makes a disk fake its flushes, the disk counts as storing every write, as the node cannot tell.
+- Some systems may *degrade*, that is, continue with fewer copies. A write that is acknowledged as degraded must be
+  on the primary's disk, and on the replicas that were in sync at some moment during the write.
+- If a system degrades without telling clients, only the primary's copy is required when a fault may have made it
+  degrade. Any fault may do so, except a stall or partition that is much shorter than the system's timeouts.
 
-Without node events, this checker can prove only that there were too few copies, and a replica's copy also counts
-as missing if a partition kept the replica from confirming it.
+Without node events, the checker can prove that there were too few copies, but never that there were enough. It
+then also counts a replica's copy as missing if a partition kept the replica from confirming the write.
 """
 
 from collections.abc import Iterator

@@ -83,7 +83,12 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
         if not facts.may_forget(before, after):
             twice = "twice" if before.epoch == after.epoch else f"after epoch {before.epoch}"
             lost = facts.lost_its_disk(before, after)
-            why = f"{names(after.heard)} voted for the node" if lost else "no fault destroyed the node's disk"
+            why = (
+                f"its disk was destroyed, but {names(after.heard)} voted for the node, so a voter should have "
+                "remembered the earlier epoch"
+                if lost
+                else "no fault destroyed the node's disk, so it should have remembered the earlier epoch"
+            )
             title = f"{after.node} began epoch {after.epoch} {twice}"
             kind = "forgotten-with-the-disk" if lost else "forgotten"
             when = f"at {at(before.at_ns)} and at {at(after.at_ns)}"
@@ -231,7 +236,8 @@ class LossTotals:
     ) -> Iterator[Finding]:
         """Yield a detailed finding for each of the most severe losses, and a summary of the rest of each group.
 
-        `what` is used in the title of a summary. `diagnose` receives a group's first loss and its operation ids.
+        `what` describes the writes in a summary's title, such as "acknowledged and lost". `diagnose` is called
+        once for each group, with its first loss and the ids of all its operations.
         """
         left = EXPLANATIONS
         for status in LossStatus:

@@ -239,9 +239,11 @@ def _returned(window: _Window) -> PreconditionResult:
     for each in window.observed.injections:
         wiped = each.has_effect(Effect.DISK_LOST) and each.from_ns <= window.until_ns
         if wiped and set(each.targets).intersection(window.nodes):
-            return window.fact(f"{window.who} came back without its disk", met=False)
+            return window.fact(
+                f"{window.who} had lost its disk, so it could not rejoin with its data", met=False
+            )
     count = sum(write.node in window.nodes for write in window.ended())
-    text = f"{window.who} was back with its disk {window.when}, and clients sent it {plural(count, 'write')}"
+    text = f"{window.who} still had its disk {window.when}, and clients sent it {plural(count, 'write')}"
     return window.counted(text, count)
 
 
@@ -273,10 +275,8 @@ def _rebuilding(window: _Window) -> PreconditionResult:
         return window.fact(f"{window.who} had its data back before {_label(window.injection)}", met=False)
     if window.answers and window.answers[-1].needs_operator:
         return window.fact(f"{window.who} had not joined the cluster or begun to copy data", met=False)
-    state = (
-        "still lacked data that it had before" if had and window.answers else "had not reported a full copy"
-    )
-    text = f"{window.who} {state}, {took_s:.1f} s {window.when}"
+    state = "had not yet recovered all its data" if had and window.answers else "had not reported a full copy"
+    text = f"{took_s:.1f} s {window.when}, {window.who} {state}"
     return window.fact(text, met=window.up_s() >= CONNECT_S or took_s >= window.precondition.seconds)
 
 

@@ -1,8 +1,8 @@
 """Retries a run on real machines once if it was inconclusive or ended with an error.
 
-If the retry passes, the run is marked as flaky. Both attempts are kept. A run that found a violation or lost
-writes that its mode must keep is never retried, because the retry could hide a bug. A fuzzing run is retried only
-if the host was starved of CPU.
+If the retry passes, the run is marked as flaky. Both attempts are kept. A run is never retried if it found a
+violation, or if any lost write has no permitted cause, because the retry could hide a bug. A fuzzing run is
+retried only if the host was starved of CPU.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from harness.scenario import assembly
 from harness.verdict import Verdict
 
 BEFORE_NS = 5 * 10**9
-"""CPU starvation counts as a possible cause of any problem that begins within this time after it ends."""
+"""CPU starvation may explain a problem in a run if it ended at most this long before the problem began."""
 
 
 class Retries:

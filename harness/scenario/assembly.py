@@ -35,7 +35,8 @@ def node_names(count: int) -> tuple[str, ...]:
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     """Return the backend. Raises UsageError if `hosts` are too few, or are given to a backend that uses none."""
     chosen = plugins.make(Backend, scenario.backend)
-    if ".py:" in scenario.system or plugins.is_yaml(scenario.system):  # the nodes may read files next to it
+    # A system that is defined in a file may use other files in that directory, so the nodes need access to it.
+    if ".py:" in scenario.system or plugins.is_yaml(scenario.system):
         chosen.refuse_directory(Path(scenario.system).parent)
     if hosts is None:
         if plugins.implements(chosen, Backend.on_hosts):
@@ -146,7 +147,7 @@ def workload(scenario: Scenario, system: System | None = None) -> Workload:
     if made.least_clients > scenario.clients:
         raise SettingError(
             "clients",
-            f"the workload needs {made.least_clients} clients (its `by` option numbers them from 0), "
+            f"the workload needs {made.least_clients} clients (numbered 0 to {made.least_clients - 1}), "
             f"but the scenario has {scenario.clients}",
         )
     if system is not None and system.client_class is not None:

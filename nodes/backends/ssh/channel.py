@@ -254,7 +254,8 @@ class AgentConnection:
             self.transport.finish()  # make the remote process that serves this connection exit
             await self.ends_within(_LEAVE_S)
             raise NodeError(
-                f"{name}: {why}; wait until the other run ends, or for patience_s seconds if it crashed"
+                f"{name}: {why}; wait until that run ends. If it has crashed, the host becomes free after "
+                "the timeout that patience_s sets"
             )
         return self.greeting
 
@@ -393,8 +394,8 @@ class AgentChannel:
             self._send(self._stream.resend(greeting["received"]))
         else:
             self._lose(
-                "has a new agent and none of its earlier processes: the host restarted, or the old agent "
-                f"exited after {self._patience_s:g} s without a connection"
+                "has a new agent and none of its earlier processes. Either the host restarted, or Acked's agent "
+                f"on the host exited because it had no connection to Acked for {self._patience_s:g} s"
             )
 
     async def _disconnect(self) -> None:

@@ -94,7 +94,7 @@ def flush_risks(settings: BaseSettings) -> Iterator[Risk]:
         fault_scenarios, log = ("flush-fails", "disk-fills"), "turning logging off"
         yield _risk(settings, name, "binlog", effect, *fault_scenarios, safe_value="ABORT_SERVER", log=log)
     if values[name := "innodb_doublewrite"].upper() in ("OFF", "FALSE", "0", "DETECT_ONLY"):
-        effect = "Recovery cannot repair a page that a power cut has torn. These runs do not tear pages."
+        effect = "Recovery cannot repair a page that a power cut left half-written. Acked does not test this."
         yield _risk(settings, name, "innodb", effect, safe_value="ON")
 
 
@@ -104,8 +104,8 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
     gave_up = "Timeout waiting for reply of binlog"
     if off := next((name for name in sides if not is_on(values[name])), None):
         effect = "This option is off, or its plugin is not loaded, so commits do not wait for a replica."
-        # A `loose` option whose plugin is missing can be "ON" in the file, yet off on the server. The fix then
-        # uses 1, because Acked keeps the value that the server reported until the written value changes.
+        # If its plugin is missing, a `loose` option is off even if the file says "ON". Acked assumes that it stays
+        # off until the text in the file changes, so the fix spells the value as 1 in that case.
         on = {name: 1 if settings.parameters.written.get(name) == "ON" else "ON" for name in sides}
         risk = _risk(settings, off, "semi-sync", effect, *FAILOVERS, LATE_RESTART, LATE_POWER, log=gave_up)
         yield replace(risk, fix={f"parameters.{name}": value for name, value in on.items()})
@@ -175,8 +175,8 @@ def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
     )
     yield Risk(
-        effect="Acked did not see changes made with SET GLOBAL, the server's command line, or how your "
-        "replicas are set up. Its own replicas use GTIDs and have no delay."
+        effect="Acked cannot see changes made with SET GLOBAL, options on the server's command line, or how your "
+        "replicas are set up. The replicas in this test use GTIDs and have no replication delay."
         + " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
         * is_mysql
     )
@@ -203,8 +203,9 @@ _AFTER_SEMI_SYNC = (
     "Commits block while too few replicas answer.",
     "If the network loses an acknowledgement, that commit keeps its locks until a later acknowledgement arrives "
     "(known issue 13g).",
-    "Each failover must move the source side of semi-sync. Apply the primary's commands and lines to the new "
-    "primary before it accepts writes. Apply a replica's lines to the old primary before it starts again.",
+    "Semi-sync settings depend on a server's role, so change them at each failover. Before the new primary "
+    "accepts writes, run the primary's SET GLOBAL commands on it, and append the primary's option file lines. "
+    "Before the old primary starts again, append a replica's option file lines. All of these are listed above.",
 )
 _MARIADB_DEADLOCK = (
     "After a partition, the primary may deadlock, so that all commits block (known issue 13h)."
@@ -264,25 +265,26 @@ def _semi_sync_steps(settings: BinlogSettings, values: Mapping[str, object]) -> 
     ]
     if installs:
         yield (
-            "On every node, run in SQL, but skip a plugin that SHOW PLUGINS lists:",
+            "On every node, run in SQL, but skip INSTALL PLUGIN for a plugin that SHOW PLUGINS already lists:",
             "SET @was = @@super_read_only, GLOBAL super_read_only = OFF;",
             *installs,
             "SET GLOBAL super_read_only = @was;",
         )
     yield (
-        "On each replica, run in SQL. A replica with the source side on would stop applying:",
+        f"On each replica, run in SQL. A replica must have {enabled} off, or it would wait for replicas of its "
+        "own and stop applying transactions:",
         *_set(on_replica),
         "STOP REPLICA IO_THREAD;",
         "START REPLICA IO_THREAD;",
     )
     count = settings.parameters.values[settings.of_source("wait_for_{}_count")]
     yield (
-        f"On the primary only, repeat this until it shows at least {count}:",
+        f"On the primary only, repeat this until it shows at least {count} (the number of semi-sync replicas):",
         f"SHOW GLOBAL STATUS LIKE '{source}_clients';",
     )
     yield "On the primary only, run in SQL:", *_set(on_primary)
-    yield f"On each replica, {_APPEND}, and then:", *_lines(on_replica)
-    yield f"On the primary only, {_APPEND}, and then:", *_lines(on_primary)
+    yield f"On each replica, {_APPEND}, and then append these lines:", *_lines(on_replica)
+    yield f"On the primary only, {_APPEND}, and then append these lines:", *_lines(on_primary)
 
 
 def _lines(values: Mapping[str, object]) -> list[str]:

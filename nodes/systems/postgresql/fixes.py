@@ -35,12 +35,12 @@ def postgresql_procedure(settings: PostgresSettings, fix: Fix) -> Procedure:
     append = "On every node, append this file to postgresql.conf."
     if NAMES in values:
         append += (
-            " If a WAL archiver or a logical subscriber also streams, replace * with a comma-separated list of"
-            " the application_name of each node."
+            f" If a WAL archiver or a logical subscriber also streams from the primary, replace the * in {NAMES}"
+            " with a comma-separated list of the application_name of each node."
         )
     steps = [*checks, (append,), _reload(values)]
     if values.keys() & _NEED_RESTART:
-        steps.append(("On every node in turn, restart the server. The primary comes last.",))
+        steps.append(("On every node in turn, restart the server. Restart the primary last.",))
     return Procedure(
         suffix=".conf",
         text="".join(line(name, value) for name, value in values.items()),
@@ -58,8 +58,9 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
     steps = [
         *checks,
         (
-            "On one node, run in a shell, with this file as FILE and your scope as CLUSTER. This changes the DCS;"
-            " a running cluster ignores bootstrap.dcs:",
+            "On one node, run in a shell. Replace FILE with the path of this file, and CLUSTER with the scope in"
+            " patroni.yml. The command changes the settings in the DCS. Editing bootstrap.dcs instead would have"
+            " no effect on a running cluster:",
             "patronictl -c patroni.yml edit-config --force --apply FILE CLUSTER",
         ),
     ]
@@ -70,7 +71,7 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
         steps += (
             (
                 "On every node, delete these from postgresql.parameters in patroni.yml, if they are there."
-                " A node's own line overrides the DCS:",
+                " A setting in a node's patroni.yml overrides the same setting in the DCS:",
                 *values,
             ),
             ("On one node, run in a shell:", "patronictl -c patroni.yml reload --force CLUSTER"),
@@ -85,8 +86,8 @@ def patroni_procedure(settings: PostgresSettings, fix: Fix, *, chooses: bool) ->
     if strict:
         steps.append(
             (
-                "On the primary only, repeat this until it shows at least 1."
-                " Patroni never chooses a standby with the tag nosync:",
+                "On the primary only, repeat this until it shows at least 1. Patroni never chooses a standby"
+                " that has the nosync tag as a synchronous standby:",
                 _COUNT + _CONFIRMS,
             )
         )
@@ -104,14 +105,16 @@ def _check_standbys(
     """Yield a step that checks for enough standbys, if the fix makes commits wait for standbys."""
     if count := 1 if any_standby else settings.standbys.count * (LEVEL in names):
         yield (
-            f"On the primary only, repeat this until it shows at least {count}, or else commits would block:",
+            f"On the primary only, repeat this until it shows at least {count}."
+            " With fewer standbys, the next steps would make commits block:",
             _COUNT + (_STREAMS if any_standby else _CONFIRMS),
         )
 
 
 def _reload(names: Collection[str]) -> tuple[str, ...]:
     return (
-        "On every node, run in SQL, because postgresql.auto.conf overrides the other files:",
+        "On every node, run in SQL. These commands remove the settings from postgresql.auto.conf, which overrides"
+        " the other files, and reload the configuration:",
         *(f"ALTER SYSTEM RESET {name};" for name in names),
         "SELECT pg_reload_conf();",
     )

@@ -147,7 +147,7 @@ class PostgresServer(PostgresNode, BackedUpServer):
         return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
 
     async def _create(self) -> None:
-        """Create the data directory. Cached copies share a system ID, so a run uses the cache only once."""
+        """Create the data directory. A run copies at most one from the cache, as each needs its own system ID."""
         initialize = partial(initdb, self.account, self.programs, "new")
         if sharing.is_on() and self.machine.name == self._settings.contract.nodes[0] and not self._created:
             await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)

@@ -267,9 +267,9 @@ def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
     ]
     append = f"On every node, append this file to {system}.conf"
     if values.pop("appendonly", None):
-        warning = "A server that restarts with it before step 2 is done loses all its data"
+        warning = "If a server restarts with the line below before step 2 is complete, it loses all its data"
         steps.append(("On every node, repeat INFO persistence until it shows:", *_WRITTEN))
-        steps.append((f"{append}, and then this line. {warning}:", "appendonly yes"))
+        steps.append((f"{append}, and then append the line below. {warning}:", "appendonly yes"))
     else:
         steps.append((f"{append}.",))
     return Procedure(

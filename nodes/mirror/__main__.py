@@ -26,17 +26,19 @@ def main() -> None:
         "command",
         choices=("serve", "status", "force"),
         help="serve: run the mirror on this machine; status: show a machine's state; "
-        "force: make a side the primary, even if it is stale",
+        "force: make a file server the primary, even if its copy is stale",
     )
-    parser.add_argument("address", help="the IP address of a side or of the witness")
+    parser.add_argument("address", help="the IP address of a file server (a side) or of the witness")
     parser.add_argument(
-        "--erase-peer", action="store_true", help="allow forcing a blank side, which erases the peer's files"
+        "--erase-peer",
+        action="store_true",
+        help="allow `force` on a server with no copy; this erases the other server's files",
     )
     given = parser.parse_args()
     try:
         chosen = settings.read(given.file)
         if given.address not in (names := (*chosen.sides, chosen.witness)):
-            raise ValueError(f"it has no machine {given.address} (known: {', '.join(names)})")
+            raise ValueError(f"the file does not list {given.address} (known: {', '.join(names)})")
     except (OSError, ValueError) as error:
         _exit(f"{given.file}: {error}", 64)
     try:

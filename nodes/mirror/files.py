@@ -198,7 +198,7 @@ class MirroredDirectory:
 def _relative(path: str) -> str:
     """Validate a path, and make it relative to the mirrored directory."""
     if not path.startswith("/") or ".." in path.split("/"):
-        raise PermissionError(errno.EPERM, "the path leaves the directory", path)
+        raise PermissionError(errno.EPERM, "the path is outside the mirrored directory", path)
     if len(os.fsencode(path)) >= _PATH_MAX:
         raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
     return path.lstrip("/") or "."

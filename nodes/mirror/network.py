@@ -118,7 +118,7 @@ class Connection:
                     raise ConnectionError("the other end sent too much data before authenticating")
                 self._frames.extend(self._splitter.feed(data))
             except BlockingIOError:
-                raise TimeoutError("the other end is silent") from None
+                raise TimeoutError("timed out waiting for the other end") from None
             except ProtocolError as error:
                 raise ConnectionError(str(error)) from error
         return self._frames.popleft()

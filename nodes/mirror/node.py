@@ -25,7 +25,7 @@ def record_of(fields: list[object] | None) -> WitnessRecord | None:
             return None
         case [int(version), int(generation), str(primary), bool(in_sync)]:
             return WitnessRecord(version, generation, primary, in_sync)
-    raise TypeError(f"not a record: {fields!r}")
+    raise TypeError(f"malformed witness record: {fields!r}")
 
 
 class LineLog:
@@ -86,7 +86,7 @@ class MirrorNode:
             if self.side.durable == self.side.desired:
                 return
             self.changed.wait(self.settings.rules.heartbeat_s)
-        raise OSError("this side has lost its role")
+        raise OSError("this server's role changed before its state was saved")
 
     def keep_saving(self) -> None:
         """Save the side's state whenever it changes. This method never returns."""

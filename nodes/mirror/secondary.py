@@ -132,4 +132,4 @@ class Secondary:
 
     def _require_active(self) -> None:
         if not self._is_active():
-            raise OSError("this side no longer follows that stream")
+            raise OSError("this server no longer replicates from that connection")

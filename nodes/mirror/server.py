@@ -2,6 +2,7 @@
 
 This module contains the sockets, the clock and the threads. The decisions are made in `side.py`. The application
 runs only during a *term*, the period in which a side is primary. Its processes are killed when the term ends.
+Each term has a number, its *generation*, which increases whenever a side becomes primary.
 """
 
 import contextlib
@@ -47,10 +48,14 @@ class WitnessServer:
     def _answer(self, message: Message, connection: Connection) -> Message:
         if message["op"] == "status":
             record = self._witness.record
-            text = f"witness ({record.primary} led last)" if record else "witness (it has no record)"
+            text = (
+                f"witness (the latest primary is {record.primary})"
+                if record
+                else "witness (no primary is recorded)"
+            )
             return {"state": "witness", "text": text, "record": record, "current": record is not None}
         if message["op"] != "request" or connection.source not in self._settings.sides:
-            return {"refused": "this is the witness, which listens only to the two sides"}
+            return {"refused": "this is the witness, which accepts requests only from the two file servers"}
         records = {name: record_of(message[name]) for name in ("acted", "expected", "proposal")}
         leads, nonce, force = message["leads"], message["nonce"], message["force"]
         request = WitnessRequest(side=connection.source, leads=leads, nonce=nonce, force=force, **records)
@@ -128,7 +133,7 @@ class SideServer:
         with node.lock:
             self._side.handle_reply(request, reply, asked_s=asked_s, now_s=time.monotonic())
             node.changed.notify_all()
-        node.log.write("witness", "answers")
+        node.log.write("witness", "reachable")
         node.log.write("state", self._status()["text"])
         if reply.nonce == request.nonce:
             time.sleep(self._settings.rules.heartbeat_s)
@@ -144,7 +149,7 @@ class SideServer:
             case "renew" if connection.source == self._settings.peer_of(self._side.name):
                 with self._node.lock:
                     return {"renewed": self._side.renew_peer_lease(message["generation"], time.monotonic())}
-        return {"refused": "only the peer may send a stream"}
+        return {"refused": "only the peer may replicate to this server"}
 
     def _status(self) -> Message:
         node, side = self._node, self._side
@@ -187,7 +192,7 @@ class SideServer:
                 node.log.write("stream", "refused, because the peer's copy is older")
                 return {"ahead": side.saved_mark}
             if record is None or (stream := side.accept(record, time.monotonic())) is None:
-                return {"refused": "this side is the primary, or knows a later generation"}
+                return {"refused": "this server is the primary, or knows of a newer primary"}
             if self._followed is not None:
                 self._followed.shut_down()
             self._followed = connection
@@ -224,7 +229,8 @@ CONFINED = (
 )
 """A command prefix that runs a program in a new PID namespace, whose processes are killed when the mirror exits.
 
-PID 1 is a shell, because the application would lose its parent-death signal if it changed its user ID.
+When the mirror exits, a parent-death signal kills PID 1 of the namespace, and the kernel then kills the rest.
+Linux clears that signal if a process changes its user ID, as the application may do. PID 1 is therefore a shell.
 """
 
 _IF_MOUNTED = 'findmnt --source acked-mirror --mountpoint "$0" >/dev/null && cd "$0" && exec "$@"'

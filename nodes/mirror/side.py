@@ -290,7 +290,7 @@ class Side:
 
     def end_repairs(self) -> None:
         """Note that the copy is resynchronized and flushed. Tell the primary only after the state is saved."""
-        assert self.stream is not None, "the marker came in a stream"
+        assert self.stream is not None, "resynchronization can end only while a primary is connected"
         self.stream.marked, self.attempts = True, 0
         self.desired = self.desired._replace(
             copy=CopyState.WHOLE, volatile=self._rules.mode is MirrorMode.SEMI_SYNC_MEMORY
@@ -303,7 +303,7 @@ class Side:
         if record is None:
             return "it has no record from the witness"
         if record.primary != self.name and not record.in_sync:
-            return f"it is stale, because {record.primary} may have gone on alone"
+            return f"it is stale, because {record.primary} may have acknowledged writes without it"
         return None
 
     def state(self, now_s: float) -> tuple[State, str | None]:

@@ -35,7 +35,7 @@ def main(argv: Sequence[str] | None = None, *, program: str = "acked system clie
     try:
         answer = asyncio.run(_ask(options, only))
     except RefusedError as error:
-        why = re.sub(r"\[Errno \d+\] Connect call failed", "nothing answers at", str(error))
+        why = re.sub(r"\[Errno \d+\] Connect call failed", "cannot connect to", str(error))
         sys.stderr.write(f"not done: {why}{asyncio.run(_advice(options))}\n")
         return REFUSED
     except UnknownError as error:

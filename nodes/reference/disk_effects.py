@@ -118,7 +118,7 @@ class DiskEffects:
             try:
                 self._storage.wal.synced(flush.upto)
             except OSError as problem:
-                raise FatalError(f"the log's flush hint could not be written: {problem}") from problem
+                raise FatalError(f"the last flushed log index could not be saved: {problem}") from problem
         self._node.flushed_to(flush.upto, flush.generation, self._host.now_ns())
 
     def _flush_failed(self, error: BaseException) -> FatalError:

@@ -56,7 +56,7 @@ class Candidate(NodeRole):
         if now < self._deadline_ns:
             return None
         refusals = "; ".join(f"{name} {why}" for name, why in sorted(self._refused.items()))
-        lacks = self._obstacle(now) or "lost the vote"
+        lacks = self._obstacle(now) or "lost the election"
         return BecomeReplica(reason=f"{lacks} ({refusals})" if refusals else lacks)
 
     def received(self, peer: str, reply: ms.VoteReply, now: int) -> RoleChange | None:
@@ -100,32 +100,32 @@ def ineligibility(core: NodeCore) -> str | None:
     if settings.witness:
         return "waits for a primary: a witness cannot become primary"
     if not core.may_vote:
-        return "waits for a primary to admit it: its disk is new"
+        return "waits for a primary to add it to the cluster: its disk is new"
     if settings.failover is Failover.MANUAL and not settings.leads(core.name, core.highest_epoch):
-        return "waits for the last primary, or for an operator"
+        return "waits for the last primary to return, or for an operator to promote a node"
     if settings.third_site(core.name):
-        return f"waits for one of the pair: {', '.join(settings.sync_set)}"
+        return f"waits for a node of the synchronous pair to become primary: {', '.join(settings.sync_set)}"
     return None
 
 
 def vote_refusal(core: NodeCore, peer: str, request: ms.AskVote, now: int, *, leading: bool) -> str | None:
     """Return why this node refuses to vote for `peer`, or None. A primary with a lease passes `leading=True`."""
     if not core.may_vote:
-        return "has no vote: its disk is new"
+        return "cannot vote because its disk is new"
     if request.epoch <= core.meta.current_epoch:
-        return f"has promised epoch {core.meta.current_epoch}"
+        return f"has already advanced to epoch {core.meta.current_epoch}"
     if not core.settings.leads(peer, request.epoch):
-        return f"epoch {request.epoch} is not one of {peer}'s"
+        return f"refuses because epoch {request.epoch} is not reserved for {peer}"
     if 0 < request.succeeds == core.meta.current_epoch:
         return None  # the primary has handed over to this candidate, which has the primary's whole log
     if core.settings.failover is Failover.MANUAL:
         # With manual failover, a restarted primary may resume if no other node was promoted meanwhile. Logs need
         # no comparison, because the primary flushed every write to its own log before acknowledging it.
-        return None if core.settings.leads(peer, core.meta.current_epoch) else "leaves it to an operator"
+        return None if core.settings.leads(peer, core.meta.current_epoch) else "requires a manual failover"
     if leading:
-        return "is the primary itself"
+        return "is still the primary"
     if _grants_lease(core, now) and core.heard_of != peer:
-        return f"heard of {core.heard_of or 'the start of its own process'} just now"
+        return f"may have granted {core.heard_of or 'a node, before restarting,'} a lease that is still valid"
     if LogEnd(request.log_epoch, request.log_index) < core.log.end:
         return "has a more recent log"
     return None

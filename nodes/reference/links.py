@@ -83,7 +83,9 @@ class PeerLinks:
         """Take over an incoming connection from a node that precedes this node in the member list."""
         names = self._settings.names
         if hello.name not in names[: names.index(self._settings.name)]:
-            raise ProtocolError(f"{hello.name!r} is not a member that connects to this one")
+            raise ProtocolError(
+                f"{hello.name!r} may not connect: it does not precede this node in the member list"
+            )
         link = PeerLink(self, splitter)
         link.connection_made(transport)
         transport.write(pack(ms.encode(self._hello())))

@@ -188,6 +188,6 @@ def frames_in(data: bytes) -> Iterator[bytes]:
     while offset < len(data):
         frame = frame_at(data, offset)
         if frame is None:
-            raise DamageError(f"a gap at byte {offset}")
+            raise DamageError(f"an entry is missing at byte {offset}")
         yield frame
         offset += len(frame)

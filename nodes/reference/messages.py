@@ -278,11 +278,11 @@ def decode(header: dict[str, Any]) -> Message:
     try:
         message: Message = kind.cls(**header)
     except TypeError as error:
-        raise ProtocolError(f"{name} with fields {', '.join(sorted(header))}") from error
+        raise ProtocolError(f"a {name} message has the wrong fields: {', '.join(sorted(header))}") from error
     if list(map(type, header.values())) != kind.usual:
         for field, value in header.items():
             if type(value) not in kind.shape[field]:
-                raise ProtocolError(f"{name}.{field} is {type(value).__name__}")
+                raise ProtocolError(f"{name}.{field} has the wrong type: {type(value).__name__}")
     return message
 
 
@@ -325,4 +325,4 @@ def record_from_json(data: dict[str, Any] | None) -> Record | None:
                 need=need,
                 gave_up=None if gave_up is None else (gave_up[0], gave_up[1]),
             )
-    raise ProtocolError("not a protection record")
+    raise ProtocolError("the membership record is malformed")

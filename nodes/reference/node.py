@@ -137,7 +137,7 @@ class Node:
                 if isinstance(role, Candidate):
                     self.change_role(role.received(peer, message, now), now)
             case ms.StepDown() if isinstance(role, Primary) and role.epoch == message.epoch:
-                self.change_role(BecomeReplica(reason="an operator asked for another primary"), now)
+                self.change_role(BecomeReplica(reason="an operator is promoting another node"), now)
             case ms.TakeOver() if isinstance(role, Replica) and not self.core.reloading:
                 if (role.primary, role.epoch) == (peer, message.epoch):
                     # Flush the log before becoming primary. With manual failover, a restarted primary is
@@ -152,7 +152,7 @@ class Node:
         """Become a replica of `peer` and return that role. Return None if `epoch` is stale."""
         core = self.core
         if not core.settings.leads(peer, epoch):
-            raise ProtocolError(f"epoch {epoch} is not one of {peer}'s")
+            raise ProtocolError(f"epoch {epoch} is not reserved for {peer}")
         if epoch < core.meta.current_epoch:
             return None
         if epoch > core.meta.current_epoch:

@@ -116,7 +116,7 @@ class Primary(NodeRole):
             case ms.HeartbeatReply():
                 self._core.saw_epoch(message.current_epoch)
                 if message.current_epoch > self.epoch:
-                    return BecomeReplica(reason=f"{peer} has accepted epoch {message.current_epoch}")
+                    return BecomeReplica(reason=f"{peer} has advanced to epoch {message.current_epoch}")
                 if message.epoch == self.epoch:
                     feed.identify(message.identity)
                     feed.lease_ns = max(feed.lease_ns, message.at)
@@ -155,7 +155,7 @@ class Primary(NodeRole):
         elif self._lease_lost_ns is None:
             self._lease_lost_ns = now
         elif now - self._lease_lost_ns >= core.settings.election_ns:
-            return BecomeReplica(reason="a majority is out of reach")
+            return BecomeReplica(reason="it cannot reach a majority")
         for peer in self.feeds:
             self._send_heartbeat(peer, now, current=has_lease and core.commit >= self.start)
         self.protection.admit(now)

@@ -124,7 +124,7 @@ class Replica(NodeRole):
     def _store_record(self, peer: str, message: ms.Propose) -> None:
         core, record = self._core, ms.record_from_json(message.record)
         if record is None:
-            raise ProtocolError("Propose has no record")
+            raise ProtocolError("a Propose message has no membership record")
         if core.record is None or record.version > core.record.version:
             core.save(record=record)
         if core.record == record:
@@ -198,7 +198,9 @@ class _Stream:
         match message:
             case ms.Accept() if not self.accepted:
                 if not core.snapshots.floor <= message.common <= core.log.last:
-                    raise ProtocolError(f"Accept after {message.common} is outside of this log")
+                    raise ProtocolError(
+                        f"an Accept message names entry {message.common}, which is not in this log"
+                    )
                 if message.common < core.log.last:
                     core.truncate(message.common, now)
                 self.accepted = True

@@ -107,7 +107,7 @@ def _write(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now
     if core.disk_full:
         raise _Refusal("the disk is full")
     if core.log.size_bytes > settings.snapshot_bytes + settings.retain_bytes + settings.backlog_bytes:
-        raise _Refusal("too many writes wait for their copies")
+        raise _Refusal("too many writes are waiting to be replicated")
     role.write(number, body, now)
 
 
@@ -117,7 +117,9 @@ def _get(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now:
         raise _Refusal("get needs a key, and max_lag_ms must be a number")
     if isinstance(role, Primary):
         if not role.is_current(now) or core.reloading:
-            raise _Refusal("not ready: the primary has no lease, or its epoch is not protected yet")
+            raise _Refusal(
+                "not ready: the primary has no lease, or has not committed an entry in its epoch yet"
+            )
         answer = {"ok": True, "value": core.state.get(key), "node": core.name, "epoch": role.epoch}
         core.reply(number, answer, role.lease_until(now))
         return
@@ -134,7 +136,7 @@ def _peek(core: NodeCore, keys: Any) -> dict[str, Any]:
     if not isinstance(keys, list) or not all(isinstance(key, str) for key in keys):
         raise _Refusal("peek needs a list of keys")
     if core.reloading:
-        raise _Refusal("the state is being loaded")
+        raise _Refusal("this node is loading a snapshot")
     return {"ok": True, "value": [core.state.get(key) for key in keys], "node": core.name}
 
 
@@ -154,7 +156,7 @@ def _bootstrap(core: NodeCore) -> BecomePrimary:
 
 def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
     if core.settings.witness or core.reloading:
-        raise _Refusal("a witness, or a node that is loading its state, cannot be primary")
+        raise _Refusal("a witness, or a node that is loading a snapshot, cannot be primary")
     if force:
         # This node becomes the only member. The other nodes rejoin after they have caught up with it.
         epoch = _operator_epoch(core)
@@ -166,9 +168,11 @@ def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
             core.send(role.primary, ms.StepDown(epoch=core.meta.current_epoch))
         return BecomeCandidate()
     if core.record is None or not core.may_vote:
-        raise _Refusal("this node's disk is new: it holds nothing that was acknowledged")
+        raise _Refusal("this node's disk is new, so it lacks the acknowledged writes")
     if core.record.in_sync is not None and core.name not in core.record.in_sync:
-        raise _Refusal(f"it lacks what {', '.join(core.record.in_sync)} acknowledged while degraded")
+        raise _Refusal(
+            f"this node may lack writes that {', '.join(core.record.in_sync)} acknowledged in degraded mode"
+        )
     return BecomePrimary(_operator_epoch(core), core.record, "operator")
 
 

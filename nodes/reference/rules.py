@@ -97,32 +97,38 @@ def obstacle(settings: NodeSettings, granted: Mapping[str, Ballot], *, gave_up: 
     """
     record = newest_record(granted)
     if record is None:
-        return "no voter knows of a cluster"
+        return "waits for a vote from a node that belongs to a bootstrapped cluster"
     voters = {
         name
         for name, ballot in granted.items()
         if record.members.get(name) == ballot.identity and name != record.joining
     }
     if len(voters) < record.need:
-        return f"waits for a majority: has {_list(voters)}, needs {record.need} of {len(record.members)}"
+        return (
+            f"waits for a majority: has votes from {_list(voters)}, "
+            f"needs {record.need} of {len(record.members)}"
+        )
     data = set(settings.data) & set(record.members)
     logs = {name for name in voters & data if granted[name].vouches}
     last = settings.primary_of(record.epoch)
     if settings.mode is Mode.SEMI_SYNC_MEMORY and (last in voters or (gave_up and data - {last} <= voters)):
         return None
     if settings.mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and len(logs) < len(data) - settings.k:
-        wanted = "more logs" if settings.mode is Mode.SEMI_SYNC else f"{last}, the last primary, or more logs"
+        wanted = (
+            "more voters" if settings.mode is Mode.SEMI_SYNC else f"{last}, the last primary, or more voters"
+        )
         incomplete = (voters & data) - logs
         lost = f"; {_list(incomplete)} may have lost entries in a power cut" if incomplete else ""
         return (
-            f"waits for {wanted}: has {_list(logs)}, needs {len(data) - settings.k} of {len(data)}, "
-            f"because any {settings.k + 1} may hold an acknowledged write{lost}"
+            f"waits for {wanted}: has intact logs on {_list(logs)}, "
+            f"needs {len(data) - settings.k} of {len(data)}, "
+            f"because an acknowledged write may be on only {settings.k + 1} nodes{lost}"
         )
     pair = set(settings.sync_set) & set(record.members)
     if settings.mode in (Mode.SYNC, Mode.HYBRID) and pair and not logs & pair:
-        return f"waits for a log of the sync set: needs one of {_list(pair)}"
+        return f"waits for a vote from a synchronous node: needs one of {_list(pair)}"
     if record.in_sync is not None and not logs.intersection(record.in_sync):
-        return f"waits for a node that was in sync when writes were degraded: {_list(record.in_sync)}"
+        return f"waits for a vote from a node that stayed in sync in degraded mode: {_list(record.in_sync)}"
     return None
 
 

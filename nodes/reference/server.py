@@ -179,7 +179,7 @@ class Server:
             client, number = self._requests.pop(reply.request)
             body = reply.body
             if reply.until_ns and now >= reply.until_ns:
-                body = {"ok": False, "sure": False, "error": "the lease ended before the answer could leave"}
+                body = {"ok": False, "sure": False, "error": "the lease expired before the answer was sent"}
             touched.setdefault(client, []).append(pack(to_json_fast({"id": number, **body})))
         for client, frames in touched.items():
             client.send(b"".join(frames))
@@ -206,7 +206,7 @@ class ClientConnection(asyncio.Protocol):
                     self._hand_over(header, frames[place + 1 :])
                     return
                 if blob:
-                    raise ProtocolError("a request must not have a blob")
+                    raise ProtocolError("a request must not have a binary payload")
                 if is_deeper(header, MAX_LEVELS):
                     raise ProtocolError(f"a request is nested more than {MAX_LEVELS} levels deep")
                 self._server.client_request(self, header)
@@ -259,7 +259,7 @@ async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> 
     except CorruptDiskError as error:
         event = {"event": "damaged", "at": host.now_ns(), "reason": str(error)}
         host.report(json.dumps(event).encode() + b"\n")
-        return ended(Exit.DAMAGED, f"{error}; see --resync")
+        return ended(Exit.DAMAGED, f"{error}; restart with --resync to rebuild this node from the primary")
     except BlockingIOError:
         return ended(Exit.IN_USE, f"another process uses {directory}")
     except OSError as error:

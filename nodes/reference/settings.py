@@ -123,22 +123,26 @@ class NodeSettings:
         if unknown := set(self.sync_set) - set(self.data):
             raise ValueError(f"the sync set names {', '.join(sorted(unknown))}, which is not a data node")
         if self.mode is Mode.HYBRID and len(self.sync_set) != 2:
-            raise ValueError("hybrid needs a pair: exactly two nodes in the sync set")
+            raise ValueError("the mode hybrid needs exactly two nodes in the sync set")
         if self.mode in (Mode.ASYNC, Mode.QUORUM) and self.degrade_after_ns:
             raise ValueError(f"{self.mode} cannot degrade to fewer copies")
         if self.give_up_after_ns and (self.mode is not Mode.SEMI_SYNC_MEMORY or not self.leased):
-            raise ValueError("only an election in semi_sync_memory can give up on the last primary")
+            raise ValueError(
+                "give_up_after_ms needs the mode semi_sync_memory and a failover that is not manual"
+            )
         if self.ship_every_ns and not any(map(self.asynchronous, self.data)):
-            raise ValueError("batches can be sent only to the replicas of async and the third site of hybrid")
+            raise ValueError("ship_every_ms needs an asynchronous replica, which only async and hybrid have")
         witnesses = len(self.names) - len(self.data)
         if (self.failover is Failover.WITNESS) != (witnesses == 1 and len(self.data) == 2):
             raise ValueError(
-                "witness failover needs two nodes and one witness, and no other failover has a witness"
+                "witness failover needs two data nodes and one witness; other kinds of failover allow no witness"
             )
         if self.lease_ns >= self.election_ns:
             raise ValueError("the lease must be shorter than the election timeout")
         if self.leased and self.heartbeat_ns >= self.lease_ns:
-            raise ValueError("heartbeats must come more often than once a lease")
+            raise ValueError(
+                "heartbeats must come more often than the lease expires: set heartbeat_ms below lease_ms"
+            )
 
     def third_site(self, name: str) -> bool:
         """Return whether `name` is an asynchronous replica in the mode `hybrid`. Such a node is never elected."""
@@ -163,10 +167,10 @@ class NodeSettings:
 
 NUMBERS = {
     "k": "how many replicas must confirm a write in the semi-sync modes",
-    "degrade_after_ms": "continue with fewer copies after this time; 0: never",
+    "degrade_after_ms": "how long a write waits before it is acknowledged with fewer copies; 0: never",
     "heartbeat_ms": "the time between the primary's heartbeats",
-    "lease_ms": "how long a primary may acknowledge after it last heard from a majority",
-    "election_ms": "how long a replica waits for a silent primary",
+    "lease_ms": "how long a primary may acknowledge writes after it last heard from a majority",
+    "election_ms": "how long a replica waits to hear from the primary before it starts an election",
     "ship_every_ms": "the time between the batches for asynchronous replicas; 0: send each write at once",
     "apply_delay_ms": "how long a replica waits before it makes a write readable",
     "flush_every_ms": "the time between a replica's flushes in semi_sync_memory",
@@ -178,7 +182,7 @@ NUMBERS = {
     "window_bytes": "how much unconfirmed log may be in flight to a replica",
     "part_bytes": "how much of a snapshot one message may carry",
     "snapshot_rows": "how many rows of a snapshot a node writes in one step",
-    "backlog_kb": "how much log may wait for its copies before the primary refuses writes",
+    "backlog_kb": "how much log may await replication before the primary refuses writes",
     "sessions": "how many client sessions a node remembers, to apply their retries only once",
 }
 """The numeric options and their help texts. The defaults are in `NodeSettings`."""
@@ -209,7 +213,7 @@ def parser() -> argparse.ArgumentParser:
         prog="python -m nodes.reference",
         description="Run one node of the reference store, a small replicated key-value store.",
         epilog=(
-            "Start each member on a blank directory, then bootstrap the cluster once: "
+            "Start each member with an empty directory, then bootstrap the cluster once: "
             "acked system client --nodes n1=127.0.0.1:7001,… bootstrap n1"
         ),
     )
@@ -224,7 +228,12 @@ def parser() -> argparse.ArgumentParser:
     )
     options.add_argument("--data", required=True, metavar="DIRECTORY", help="the node's data directory")
     options.add_argument("--mode", choices=[mode.value for mode in Mode])
-    options.add_argument("--sync-set", type=_names, metavar="N1,N2", help="the sync set, or hybrid's pair")
+    options.add_argument(
+        "--sync-set",
+        type=_names,
+        metavar="N1,N2",
+        help="the nodes that must store every write in sync and hybrid",
+    )
     options.add_argument("--failover", choices=[kind.value for kind in Failover])
     options.add_argument("--visibility", choices=[kind.value for kind in Visibility])
     for name, text in NUMBERS.items():
@@ -235,7 +244,7 @@ def parser() -> argparse.ArgumentParser:
     options.add_argument(
         "--resync",
         action="store_true",
-        help="move a damaged directory aside and start blank; the node has no vote until it has caught up",
+        help="rename the data directory and start with an empty one; the node cannot vote until it has caught up",
     )
     return options
 

@@ -50,7 +50,7 @@ class KeyValueState:
         seq: int = command["seq"]
         known = self._sessions.get(session)
         if known is None and seq != 1:
-            return CommandResult(error="the session is too old to tell", unknown=True)
+            return CommandResult(error="the session has expired, so the outcome is unknown", unknown=True)
         if known is not None and seq < known[0]:
             return CommandResult(error="a later operation of this session was already done", unknown=True)
         if known is not None and seq == known[0]:
@@ -96,7 +96,7 @@ class KeyValueState:
 
     def _add(self, key: str, element: Any) -> None:
         if isinstance(element, list | dict):
-            raise RejectedError("a set holds numbers, strings, true, false and null")
+            raise RejectedError("a set can contain only numbers, strings, true, false and null")
         self._mutable(key, set).add(element)
 
     def _append(self, key: str, element: Any) -> None:
@@ -105,7 +105,7 @@ class KeyValueState:
     def _increment(self, key: str, by: int) -> int:
         value = self.values.get(key, 0)
         if not isinstance(value, int) or isinstance(value, bool):
-            raise RejectedError(f"{key} is no number")
+            raise RejectedError(f"{key} is not a number")
         self.values[key] = value + by
         return value + by
 
@@ -123,7 +123,7 @@ class KeyValueState:
         if value is None:
             value = self.values[key] = kind()
         elif not isinstance(value, kind):
-            raise RejectedError(f"{key} is no {kind.__name__}")
+            raise RejectedError(f"{key} is not a {kind.__name__}")
         elif self._copied is not None and key not in self._copied:
             value = self.values[key] = kind(value)
         if self._copied is not None:
@@ -192,7 +192,7 @@ def command_error(command: Command) -> str | None:
     op = command.get("op")
     session, seq = command.get("session"), command.get("seq")
     if session is not None and not (isinstance(session, str) and isinstance(seq, int) and seq >= 1):
-        return "session must be a string and seq a number from 1"
+        return "session must be a string and seq a positive integer"
     if op == "txn":
         operations = command.get("ops")
         if not isinstance(operations, list) or not operations:

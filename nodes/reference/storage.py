@@ -68,7 +68,7 @@ class Storage:
             found.first <= base <= found.last
             and position(found.frames[base - found.first])[1] != history[-1][0]
         ):
-            raise CorruptDiskError(f"the log and the snapshot have different entries {base}")
+            raise CorruptDiskError(f"the log and the snapshot disagree on the epoch of entry {base}")
         if found.last < base:
             self.wal.reset(base)  # the snapshot became durable before the log did
             log = Log(base=base, history=history)

@@ -10,7 +10,7 @@ from nodes.reference import messages as ms
 from nodes.reference.core import BecomeReplica, NodeCore, NodeRole
 from nodes.reference.rules import Ballot, obstacle
 
-SHUTS_DOWN = BecomeReplica(reason="it shuts down")
+SHUTS_DOWN = BecomeReplica(reason="it is shutting down")
 
 
 class Handover:
@@ -32,12 +32,12 @@ class Handover:
         peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
         copied = min([core.commit, *(confirmed.get(peer, 0) for peer in peers)]) >= core.log.last
         if not copied:
-            return "the log was not copied in time"
+            return "the log was not replicated in time"
         disks = {peer: hello.identity for peer, hello in core.connected.items()}
         disks[core.name] = core.meta.identity
         votes = {name: Ballot(identity=disks[name], vouches=True, record=core.record) for name in disks}
         lacks = obstacle(core.settings, votes) if self._successor else None
-        return lacks and f"an election {lacks}"
+        return lacks and f"{self._successor} could not be elected, because an election {lacks}"
 
     def finish(self, epoch: int) -> BecomeReplica:
         """Tell the successor, if any, to take over. The caller must apply the returned role change immediately."""
@@ -45,12 +45,14 @@ class Handover:
             return SHUTS_DOWN
         self._core.send(self._successor, ms.TakeOver(epoch=epoch))
         self._core.reply(self._request, {"ok": True, "successor": self._successor})
-        return BecomeReplica(reason=f"it hands over to {self._successor}")
+        return BecomeReplica(reason=f"it is switching over to {self._successor}")
 
     def give_up(self, reason: str) -> BecomeReplica | None:
         """Stop waiting: cancel a switchover, or proceed with a shutdown."""
         if self._successor:
-            self._core.reply(self._request, {"ok": False, "sure": True, "error": f"called off: {reason}"})
+            self._core.reply(
+                self._request, {"ok": False, "sure": True, "error": f"the switchover was canceled: {reason}"}
+            )
         return SHUTS_DOWN if self._core.stopping else None
 
 

@@ -87,7 +87,7 @@ BUGS = (
             Edit(
                 "rules.py", "record.members.get(name) == ballot.identity and name != record.joining", "True"
             ),
-            Edit("election.py", 'return "has no vote: its disk is new"', "pass"),
+            Edit("election.py", 'return "cannot vote because its disk is new"', "pass"),
         ),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
         needs=("partition", "disk-loss", "kill"),

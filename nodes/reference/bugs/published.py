@@ -28,7 +28,11 @@ BUGS = (
         summary="The last primary resumes with a blank disk, and the replicas copy its empty log.",
         report="https://github.com/redis/redis/issues/2087",
         edits=(
-            Edit("election.py", 'return "waits for a primary to admit it: its disk is new"', "pass"),
+            Edit(
+                "election.py",
+                'return "waits for a primary to add it to the cluster: its disk is new"',
+                "pass",
+            ),
             Edit("election.py", "Failover.MANUAL and not", "Failover.MANUAL and core.may_vote and not"),
         ),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),

@@ -43,8 +43,8 @@ def commit(path: Path, data: bytes) -> None:
     [
         (B, WITNESS, {}, "only the peer"),
         (B, A, {"rules": ["async", 4.0, None]}, "must be equal"),
-        (B, A, {"record": [0, 0, A, True]}, "later generation"),
-        (WITNESS, "127.0.0.9", {"op": "request"}, "only to the two sides"),
+        (B, A, {"record": [0, 0, A, True]}, "newer primary"),
+        (WITNESS, "127.0.0.9", {"op": "request"}, "only from the two file servers"),
     ],
 )
 def test_a_peer_with_a_wrong_address_or_request_is_refused(
@@ -197,7 +197,7 @@ def test_a_stale_side_starts_only_by_force(tmp_path: Path) -> None:
         assert pair.ask(A)["state"] == "alone"
         pair.kill(A)
         pair.start(B)
-        pair.await_state(B, f"waiting (it is stale, because {A} may have gone on alone)")
+        pair.await_state(B, f"waiting (it is stale, because {A} may have acknowledged writes without it)")
         assert pair.command("force", B).stdout.startswith(f"{B}: primary")
         pair.start(A)
         pair.await_state(A, "secondary")

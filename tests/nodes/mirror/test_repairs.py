@@ -98,7 +98,7 @@ def test_no_change_reaches_beyond_the_directory(tmp_path: Path, change: Change) 
     for name in ("outside", "a-outside"):
         (tmp_path / name).write_text("mine")
     made, before = directory(tmp_path / "a"), tree(tmp_path)
-    with pytest.raises(OSError, match=r"leaves the directory|unknown call"):
+    with pytest.raises(OSError, match=r"outside the mirrored directory|unknown call"):
         made.apply(change)
     assert tree(tmp_path) == before
 

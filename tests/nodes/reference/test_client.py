@@ -65,7 +65,7 @@ def test_a_refused_connection_is_a_definite_failure() -> None:
     ("sure", "kind"), [(True, RefusedError), (False, UnknownError), (None, UnknownError)]
 )
 def test_a_refusal_is_definite_only_when_the_node_says_so(sure: bool | None, kind: type[Exception]) -> None:
-    answer = {"ok": False, "error": "k is no list"} | ({} if sure is None else {"sure": sure})
+    answer = {"ok": False, "error": "k is not a list"} | ({} if sure is None else {"sure": sure})
     result, _ = on({"n1": lambda _: dict(answer)}, put)
     assert isinstance(result, kind)
 

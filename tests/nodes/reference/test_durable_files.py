@@ -144,7 +144,7 @@ def test_a_log_with_another_history_than_its_snapshot_is_refused(tmp_path: Path)
     storage.wal.write(tuple(encode(index, 101, b"") for index in range(1, 5)))
     storage.close()
     snapshot(tmp_path)
-    with pytest.raises(CorruptDiskError, match="the log and the snapshot have different entries 3"):
+    with pytest.raises(CorruptDiskError, match="the log and the snapshot disagree on the epoch of entry 3"):
         open_storage(tmp_path, settings)
 
 

@@ -53,7 +53,7 @@ def test_a_trial_vote_is_not_saved_and_binds_nobody() -> None:
 
 
 def test_an_epoch_belongs_to_one_candidate() -> None:
-    assert "not one of n3's" in vote(Lone("n1", 101), "n3", ask(502, (101, 1))).reason
+    assert "not reserved for n3" in vote(Lone("n1", 101), "n3", ask(502, (101, 1))).reason
 
 
 def test_a_new_disk_has_no_vote() -> None:
@@ -64,20 +64,20 @@ def test_a_new_disk_has_no_vote() -> None:
 def test_a_vote_is_refused_while_the_primary_was_heard_recently() -> None:
     lone = Lone("n1", 101)
     lone.hear("n3", beat(203), LATER)
-    assert "heard of n3" in vote(lone, "n2", ask(502, (101, 1)), LATER + 600 * MS).reason
+    assert "granted n3 a lease" in vote(lone, "n2", ask(502, (101, 1)), LATER + 600 * MS).reason
     assert vote(lone, "n2", ask(502, (101, 1)), LATER + 700 * MS).granted
 
 
 def test_a_restarted_voter_assumes_that_it_has_just_granted_a_lease() -> None:
     lone = Lone("n1", 101, now=LATER)
-    assert "start of its own process" in vote(lone, "n2", ask(502, (101, 1)), LATER + 600 * MS).reason
+    assert "before restarting" in vote(lone, "n2", ask(502, (101, 1)), LATER + 600 * MS).reason
     assert vote(lone, "n2", ask(502, (101, 1)), LATER + 700 * MS).granted
 
 
 def test_a_primary_does_not_vote_while_it_holds_its_lease() -> None:
     lone = Lone("n1", 101)
     lone.elect(201, LATER)
-    assert "is the primary itself" in vote(lone, "n2", ask(502, (201, 2)), LATER + 590 * MS).reason
+    assert "is still the primary" in vote(lone, "n2", ask(502, (201, 2)), LATER + 590 * MS).reason
     assert vote(lone, "n2", ask(502, (201, 2)), LATER + 2 * S).granted
 
 

@@ -375,7 +375,7 @@ def test_writes_are_refused_when_too_much_of_the_log_waits() -> None:
     assert lone.answers()[1] == {
         "ok": False,
         "sure": True,
-        "error": "too many writes wait for their copies",
+        "error": "too many writes are waiting to be replicated",
         "node": "n1",
     }
 

@@ -252,9 +252,15 @@ def new_disk() -> fx.Meta:
 @pytest.mark.parametrize(
     ("lone", "reason"),
     [
-        (Lone("n3", 101, mode=Mode.HYBRID), "waits for one of the pair: n1, n2"),
-        (Lone("n1", meta=new_disk()), "waits for a primary to admit it: its disk is new"),
-        (Lone("n2", 101, failover=Failover.MANUAL), "waits for the last primary, or for an operator"),
+        (
+            Lone("n3", 101, mode=Mode.HYBRID),
+            "waits for a node of the synchronous pair to become primary: n1, n2",
+        ),
+        (Lone("n1", meta=new_disk()), "waits for a primary to add it to the cluster: its disk is new"),
+        (
+            Lone("n2", 101, failover=Failover.MANUAL),
+            "waits for the last primary to return, or for an operator to promote a node",
+        ),
     ],
 )
 def test_a_node_that_must_not_stand_for_election_says_so_for_as_long_as_there_is_no_primary(

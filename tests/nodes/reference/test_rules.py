@@ -116,7 +116,9 @@ def test_an_election_that_waits_for_the_last_primary_names_it() -> None:
     assert obstacle(settings, votes) is None
     votes["n3"] = replace(votes["n3"], vouches=False)
     waits = obstacle(settings, votes) or ""
-    assert waits.startswith("waits for n2, the last primary, or more logs: has n1, needs 2 of 3")
+    assert waits.startswith(
+        "waits for n2, the last primary, or more voters: has intact logs on n1, needs 2 of 3"
+    )
     assert "n3 may have lost entries in a power cut" in waits
 
 
@@ -141,11 +143,11 @@ def test_five_nodes_with_one_confirmation_need_four_logs() -> None:
     [
         ({"mode": Mode.SEMI_SYNC, "k": 3}, "k is 3"),
         ({"mode": Mode.SYNC, "sync_set": ("n9",)}, "n9"),
-        ({"mode": Mode.HYBRID, "sync_set": ("n1",)}, "pair"),
+        ({"mode": Mode.HYBRID, "sync_set": ("n1",)}, "exactly two nodes"),
         ({"mode": Mode.ASYNC, "degrade_after_ns": 5}, "degrade"),
         ({"mode": Mode.SYNC, "failover": Failover.WITNESS}, "witness"),
-        ({"mode": Mode.SEMI_SYNC, "give_up_after_ns": 5}, "give up"),
-        ({"mode": Mode.SEMI_SYNC_MEMORY, "failover": Failover.MANUAL, "give_up_after_ns": 5}, "give up"),
+        ({"mode": Mode.SEMI_SYNC, "give_up_after_ns": 5}, "give_up"),
+        ({"mode": Mode.SEMI_SYNC_MEMORY, "failover": Failover.MANUAL, "give_up_after_ns": 5}, "give_up"),
         ({"mode": Mode.SYNC, "lease_ns": 9, "election_ns": 9}, "lease"),
     ],
 )

@@ -48,7 +48,7 @@ def test_a_switchover_loses_nothing_and_waits_for_no_lease(
 def test_a_switchover_to_an_absent_node_is_called_off_and_writes_go_on() -> None:
     world = busy_world(mode=Mode.ASYNC)
     world.kill("n2")
-    assert "called off" in switch_over(world, "n2")["error"]
+    assert "was canceled" in switch_over(world, "n2")["error"]
     before = len(world.acks)
     world.write("n1")
     world.until(lambda: len(world.acks) > before)

@@ -131,7 +131,7 @@ class NodeSettings:
                 "give_up_after_ms needs the mode semi_sync_memory and a failover that is not manual"
             )
         if self.ship_every_ns and not any(map(self.asynchronous, self.data)):
-            raise ValueError("ship_every_ms needs an asynchronous replica, which only async and hybrid have")
+            raise ValueError("batching needs an asynchronous replica: use async, or hybrid with a third node")
         witnesses = len(self.names) - len(self.data)
         if (self.failover is Failover.WITNESS) != (witnesses == 1 and len(self.data) == 2):
             raise ValueError(

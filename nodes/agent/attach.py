@@ -15,6 +15,7 @@ from pathlib import Path
 
 from harness import interpreter
 from harness.interpreter import Imports
+from nodes.agent.bootstrap import write_packets
 
 SOCKET, LOCK, LOG = "agent.sock", "agent.lock", "agent.log"
 
@@ -86,8 +87,7 @@ def _relay(agent: socket.socket) -> bool:
             data = agent.recv(READ_BYTES)
             if not data:
                 return True
-            while data:
-                data = data[os.write(1, data) :]
+            write_packets(data)
 
 
 def _await_end(lock: int) -> None:

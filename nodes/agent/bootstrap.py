@@ -2,7 +2,7 @@
 
 This source is passed to `python3 -c`, so it must be short. It must be valid Python 3.6, so that it can still run
 and report an error if Python is too old. Input is read unbuffered, so that no input meant for the agent is
-consumed. Each line of output starts with MARK, to distinguish it from the output of a login shell.
+consumed. Output is sent in marked packets, to distinguish it from the output of login scripts.
 
 The script sends `{"cached": bool}` to say whether the host already has the code. It then reads a line with a size
 (0 if cached) and a zip file of that size, and sends `{"ready": true}`. On failure, it sends `{"error": reason}`.
@@ -11,19 +11,33 @@ The script sends `{"cached": bool}` to say whether the host already has the code
 import io
 import json
 import os
+import select
 import shutil
 import stat
 import sys
 import zipfile
 from pathlib import Path
 
-MARK = "acked:"
+MARK = b"\0acked\xff\1"
+HEADER_BYTES = len(MARK) + 2
+"""A packet consists of MARK, the size of its payload in two big-endian bytes, and the payload."""
 OWNER_MARKER = "made-by-acked"
 
 
 def send(**message: object) -> None:
     """Send a message to the harness."""
-    os.write(1, (MARK + json.dumps(message) + "\n").encode())
+    write_packets(json.dumps(message).encode() + b"\n")
+
+
+def write_packets(data: bytes) -> None:
+    """Write data to standard output, in packets that are small enough for each write to be atomic.
+
+    A background job of a login script may write to the same pipe at any time, but never inside a packet.
+    """
+    limit = select.PIPE_BUF - HEADER_BYTES
+    for start in range(0, len(data), limit):
+        payload = data[start : start + limit]
+        os.write(1, MARK + len(payload).to_bytes(2, "big") + payload)
 
 
 def receive() -> bytes:

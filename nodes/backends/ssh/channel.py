@@ -46,7 +46,8 @@ _SENT = (
     "harness/interpreter.py",
     *("nodes/__init__.py", "nodes/agent/linux", "nodes/agent", "nodes/agent/injectors"),
 )
-_SUDO_PROMPT = b"acked asks for the password of sudo:"
+_SUDO_PROMPT = b"acked%sudo-password:"
+"""sudo's argument has `%%` for the `%`, so a shell that echoes the command does not print the prompt."""
 _START_S = 60.0
 """How long the login shell, sudo and Python may take on a slow host."""
 _READ_BYTES = 1 << 18
@@ -54,17 +55,39 @@ _KEPT_BYTES = 1 << 16
 _BROKEN = (OSError, EOFError, paramiko.SSHException)
 
 
+class PacketDecoder:
+    """Extracts the payloads of `bootstrap.write_packets` from a stream, and discards all other output."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+
+    def feed(self, chunk: bytes) -> bytes:
+        """Return the concatenated payloads of the packets that `chunk` completes."""
+        self._data += chunk
+        payloads = bytearray()
+        while (mark := self._data.find(bootstrap.MARK)) >= 0:
+            start = mark + bootstrap.HEADER_BYTES
+            end = start + int.from_bytes(self._data[mark + len(bootstrap.MARK) : start])
+            if len(self._data) < end:
+                return bytes(payloads)
+            payloads += self._data[start:end]
+            del self._data[:end]
+        del self._data[: -len(bootstrap.MARK)]  # the last bytes may be the beginning of a mark
+        return bytes(payloads)
+
+
 class SshTransport:
     """An SSH connection to a host's agent. The constructor blocks while it logs in, and may raise NodeError."""
 
     def __init__(self, login: Login) -> None:
         self._queue: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._packets = PacketDecoder()
         self._connection = login.connect()
         with ExitStack() as undo:
             undo.callback(self._connection.close)
             try:
                 self._channel = self._connection.transport.open_session(timeout=_START_S)
-                self._unread = _Handshake(login.host, self._channel).run()
+                _Handshake(login.host, self._channel, self._packets).run()
             except NodeError as error:
                 raise NodeError(f"{login.label}: {error}") from error
             except _BROKEN as error:
@@ -76,6 +99,7 @@ class SshTransport:
         """Start the I/O threads. `on_frame` receives each frame, and `on_end` receives the reason for closing."""
         threading.Thread(target=self._read, args=(on_frame, on_end), daemon=True, name="ssh read").start()
         threading.Thread(target=self._write, daemon=True, name="ssh write").start()
+        threading.Thread(target=self._discard_stderr, daemon=True, name="ssh stderr").start()
 
     def send(self, data: bytes) -> None:
         """Queue data without blocking. If the connection breaks, the data is lost."""
@@ -95,14 +119,20 @@ class SshTransport:
     def _read(self, on_frame: Callable[[int, Frame], None], on_end: Callable[[str], None]) -> None:
         decoder, why = FrameDecoder(), "the agent closed the connection"
         try:
-            while chunk := self._unread or self._channel.recv(_READ_BYTES):
-                self._unread, at_ns = b"", time.monotonic_ns()
-                for frame in decoder.feed(chunk):
+            while chunk := self._channel.recv(_READ_BYTES):
+                at_ns = time.monotonic_ns()
+                for frame in decoder.feed(self._packets.feed(chunk)):
                     on_frame(at_ns, frame)
         except (*_BROKEN, FrameError) as error:
             why = str(error) or type(error).__name__
         self.finish()
         on_end(why)
+
+    def _discard_stderr(self) -> None:
+        """Read standard error, because unread data would fill the SSH window and block standard output too."""
+        with suppress(*_BROKEN):  # the reading thread reports the failure
+            while self._channel.recv_stderr(_READ_BYTES):
+                pass
 
     def _write(self) -> None:
         with suppress(*_BROKEN):  # the reading thread reports the failure
@@ -129,38 +159,37 @@ def agent_command(host: Host, *, password: bool) -> str:
         "-c", source, host.directory, agent_code().name, imports=Imports.NOTHING, python=host.python
     )
     if host.sudo:
-        argv = ["sudo", *(["-S", "-p", _SUDO_PROMPT.decode()] if password else ["-n"]), "--", *argv]
+        prompt = _SUDO_PROMPT.decode().replace("%", "%%")
+        argv = ["sudo", *(["-S", "-p", prompt] if password else ["-n"]), "--", *argv]
     return f'exec {shlex.join(argv)} "$SSH_CONNECTION"'
 
 
 class _Handshake:
     """Answers sudo's password prompt, and sends the agent's code to the bootstrap script."""
 
-    def __init__(self, host: Host, channel: paramiko.Channel) -> None:
+    def __init__(self, host: Host, channel: paramiko.Channel, packets: PacketDecoder) -> None:
         self._host = host
         self._channel = channel
+        self._packets = packets
         self._password = os.environ.get(SUDO_PASSWORD) if host.sudo else None
         self._password_sent = False
         self._out = self._err = b""
         self._deadline = time.monotonic() + _START_S
 
-    def run(self) -> bytes:
-        """Start the agent, and return the bytes that were read beyond the handshake; raises NodeError."""
+    def run(self) -> None:
+        """Start the agent, which then stays silent until it receives a frame. Raises NodeError."""
         self._channel.exec_command(agent_command(self._host, password=bool(self._password)))
         code = b"" if self._message()["cached"] else agent_code().data
         self._channel.sendall(b"%d\n" % len(code) + code)
         self._message()
-        return self._out
 
     def _message(self) -> Any:
-        line = b""
-        while not line.startswith(bootstrap.MARK.encode()):  # other lines come from the login shell
-            while b"\n" not in self._out:
-                self._answer_sudo()
-                self._read()
-            line, _, self._out = self._out.partition(b"\n")
+        while b"\n" not in self._out:
+            self._answer_sudo()
+            self._read()
+        line, _, self._out = self._out.partition(b"\n")
         try:
-            message = json.loads(line[len(bootstrap.MARK) :])
+            message = json.loads(line)
         except ValueError as error:
             raise NodeError(f"the agent sent a malformed line: {line[:200]!r}") from error
         if "error" in message:
@@ -181,9 +210,9 @@ class _Handshake:
         if not select.select([self._channel], [], [], remaining_s)[0]:
             return
         if self._channel.recv_stderr_ready():
-            self._err = (self._err + self._channel.recv_stderr(_READ_BYTES))[-_KEPT_BYTES:]
+            self._err = self._err[-_KEPT_BYTES:] + self._channel.recv_stderr(_READ_BYTES)
         elif self._channel.recv_ready():
-            self._out = (self._out + self._channel.recv(_READ_BYTES))[-_KEPT_BYTES:]
+            self._out = (self._out + self._packets.feed(self._channel.recv(_READ_BYTES)))[-_KEPT_BYTES:]
         else:
             raise NodeError(self._explain_exit(self._channel.recv_exit_status()))
 

@@ -1,5 +1,7 @@
 """Logs in to a host as the OpenSSH client does, using the user's ssh_config, keys and ssh-agent.
 
+`ssh -G` evaluates ssh_config, so `Include` and `Match` have their usual meaning. paramiko then connects.
+
 Host keys are checked against Acked's own known_hosts file and against the user's. An unknown host is refused
 unless the user allows trust on first use. A host whose key has changed is always refused.
 
@@ -16,9 +18,10 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import fabric
 import paramiko
@@ -27,6 +30,7 @@ from invoke.exceptions import Failure
 from harness import masking
 from harness.api.backend import Host, Hosts
 from harness.errors import AckedError, DirectoryError, NodeError, UsageError
+from nodes.agent.linux.programs import find
 
 PASSWORD = "ACKED_SSH_PASSWORD"  # noqa: S105 - a variable's name
 PASSPHRASE = "ACKED_SSH_PASSPHRASE"  # noqa: S105
@@ -36,6 +40,17 @@ _CONNECT_S = 15
 _STEP_S = 30.0
 """The timeout for each phase of the SSH handshake. A phase can take seconds on an emulated machine."""
 _KEEPALIVE_S = 15
+_MAX_JUMPS = 8
+_KEYWORDS = {
+    "hostname",
+    "port",
+    "user",
+    "identityfile",
+    "identitiesonly",
+    "proxycommand",
+    "userknownhostsfile",
+}
+"""The keywords of ssh_config that are passed to fabric. ProxyJump is handled in this module."""
 
 # paramiko both raises and logs its errors. Without a handler, Python would print the log records.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
@@ -77,40 +92,71 @@ class Login:
         return connection
 
     def _connection(self) -> fabric.Connection:
-        try:
-            config = fabric.Config(lazy=True, runtime_ssh_path=self._hosts.ssh_config or None)
-            config.load_ssh_config()
-        except (OSError, paramiko.SSHException) as error:
-            raise UsageError(
-                f"{self._hosts.ssh_config or '~/.ssh/config'}: cannot be read: {error}"
-            ) from error
-        return fabric.Connection(
-            self.host.host,
-            user=self.host.user or None,
-            port=self.host.port or None,
-            config=config,
-            connect_timeout=_CONNECT_S,
-            connect_kwargs=self._auth_options(config.base_ssh_config.lookup(self.host.host)),
-        )
+        connection = self._hop(self.host.host, {"-l": self.host.user, "-p": self.host.port})
+        if self.host.identity:
+            connection.connect_kwargs["key_filename"].insert(0, self.host.identity)
+        connection.connect_kwargs["password"] = os.environ.get(PASSWORD)  # jump hosts never receive it
+        return connection
 
-    def _auth_options(self, configured: paramiko.SSHConfigDict) -> dict[str, Any]:
-        """Return paramiko's login options. With IdentitiesOnly, ssh-agent and the default keys are not used."""
-        only = configured.get("identitiesonly", "no") == "yes"
-        options: dict[str, Any] = {
-            "allow_agent": not only,
-            "look_for_keys": not only,
-            "banner_timeout": _STEP_S,
-            "auth_timeout": _STEP_S,
-            "channel_timeout": _STEP_S,
-            "password": os.environ.get(PASSWORD),
-            "passphrase": os.environ.get(PASSPHRASE),
-        }
-        return {**options, "key_filename": [self.host.identity]} if self.host.identity else options
+    def _hop(self, destination: str, options: Mapping[str, object], jumps: int = 0) -> fabric.Connection:
+        """Return an unopened connection to a host, with its jump hosts as a chain of gateways."""
+        if jumps > _MAX_JUMPS:
+            raise UsageError(f"{self.label}: the ProxyJump settings in ssh_config form a loop")
+        settings, gateway = self._evaluate_config(destination, options), None
+        if jump_hosts := dict(settings).get("proxyjump"):
+            earlier, _, last = jump_hosts.rpartition(",")
+            url = urlsplit(f"//{last}")
+            name = (
+                last.rpartition("@")[2].removesuffix(f":{url.port}").strip("[]")
+            )  # url.hostname is lowercase
+            gateway = self._hop(name, {"-l": url.username, "-p": url.port, "-J": earlier}, jumps + 1)
+        # paramiko expands `~` and tokens such as `%h`, which `ssh -G` prints unchanged.
+        text = "\n".join(f"{keyword} {value}" for keyword, value in settings if keyword in _KEYWORDS)
+        connection = fabric.Connection(
+            dict(settings)["hostname"],
+            config=fabric.Config(lazy=True, ssh_config=paramiko.SSHConfig.from_text(text)),
+            gateway=gateway,
+            connect_timeout=_CONNECT_S,
+        )
+        connection.connect_kwargs = _auth_options(connection.ssh_config)
+        return connection
+
+    def _evaluate_config(self, destination: str, options: Mapping[str, object]) -> list[tuple[str, str]]:
+        """Return the keywords and values that OpenSSH would use for a destination; raises UsageError."""
+        flags = [
+            f"{flag}{value}" for flag, value in {"-F": self._hosts.ssh_config, **options}.items() if value
+        ]
+        # IdentityFile=none omits the default keys, which paramiko finds by itself.
+        argv = [find("ssh"), "-G", "-T", "-oIdentityFile=none", *flags, "--", destination]
+        try:
+            done = subprocess.run(
+                argv, input=b"", capture_output=True, check=True, timeout=_STEP_S, env=masking.read_original()
+            )
+        except subprocess.TimeoutExpired as error:
+            raise UsageError(f"{self.label}: `ssh -G` did not finish within {_STEP_S:g} s") from error
+        except subprocess.CalledProcessError as error:
+            reason = "; ".join(os.fsdecode(error.stderr).splitlines())
+            raise UsageError(f"{self.label}: `ssh -G` rejected the SSH configuration: {reason}") from error
+        lines = (line.partition(" ") for line in os.fsdecode(done.stdout).splitlines())
+        return [(keyword, value) for keyword, _, value in lines]
 
     def _key_files(self, connection: fabric.Connection) -> list[Path]:
-        configured = connection.ssh_config.get("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2")
-        usual = [*configured.split(), "/etc/ssh/ssh_known_hosts"]
+        usual = [*connection.ssh_config.get("userknownhostsfile", "").split(), "/etc/ssh/ssh_known_hosts"]
         return [self._known_hosts, *(Path(name).expanduser() for name in usual)]
+
+
+def _auth_options(configured: paramiko.SSHConfigDict) -> dict[str, Any]:
+    """Return paramiko's login options. With IdentitiesOnly, ssh-agent and the default keys are not used."""
+    only = configured.as_bool("identitiesonly")
+    return {
+        "key_filename": [name for name in configured["identityfile"] if Path(name).is_file()],
+        "allow_agent": not only,
+        "look_for_keys": not only,
+        "banner_timeout": _STEP_S,
+        "auth_timeout": _STEP_S,
+        "channel_timeout": _STEP_S,
+        "passphrase": os.environ.get(PASSPHRASE),
+    }
 
 
 def _dial_first_hop(first: fabric.Connection) -> None:

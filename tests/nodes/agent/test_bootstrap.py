@@ -9,11 +9,13 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from harness.api.backend import Host
 from nodes import source_code
 from nodes.agent import bootstrap
-from nodes.backends.ssh.channel import agent_code, agent_command
+from nodes.backends.ssh.channel import PacketDecoder, agent_code, agent_command
 from tests.support.host_capabilities import lacks
 
 
@@ -27,8 +29,11 @@ def begin(directory: Path, sent: bytes = b"") -> list[dict[str, object]]:
         check=True,
         timeout=60,
     )
-    lines = done.stdout.decode().splitlines()
-    return [json.loads(line.removeprefix(bootstrap.MARK)) for line in lines]
+    return [json.loads(line) for line in PacketDecoder().feed(done.stdout).splitlines()]
+
+
+def packet(payload: bytes) -> bytes:
+    return bootstrap.MARK + len(payload).to_bytes(2) + payload
 
 
 def names_in(directory: Path) -> list[str]:
@@ -42,7 +47,7 @@ def agent(main: bytes) -> bytes:
 
 def test_the_agent_code_is_sent_once(tmp_path: Path) -> None:
     directory = tmp_path / "acked"
-    code = agent(b"import sys; print('acked:' + '{\"argv\": 1}') if sys.argv[1] == 'attach' else None")
+    code = agent(b"import os, sys; sys.argv[1] == 'attach' and os.write(1, %r)" % packet(b'{"argv": 1}'))
     assert begin(directory, code) == [{"cached": False}, {"ready": True}, {"argv": 1}]
     assert begin(directory, b"0\n") == [{"cached": True}, {"ready": True}, {"argv": 1}]
     assert directory.stat().st_mode & 0o777 == 0o700
@@ -172,3 +177,14 @@ def test_attaching_to_an_agent_does_not_import_asyncio() -> None:
         [sys.executable, "-c", check], capture_output=True, text=True, check=False, timeout=60
     )
     assert done.stdout == "False\n", done.stderr
+
+
+NOISE = st.binary(max_size=7) | st.sampled_from([b"acked:{}\n", bootstrap.MARK[:-1]])
+PAYLOADS = st.binary(max_size=300) | st.just(bootstrap.MARK)
+
+
+@given(parts=st.lists(st.tuples(NOISE, PAYLOADS)), chunk=st.integers(1, 40))
+def test_packets_are_found_between_any_other_output(parts: list[tuple[bytes, bytes]], chunk: int) -> None:
+    stream, decoder = b"".join(noise + packet(payload) for noise, payload in parts), PacketDecoder()
+    found = [decoder.feed(stream[start : start + chunk]) for start in range(0, len(stream), chunk)]
+    assert b"".join(found) == b"".join(payload for _, payload in parts)

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from harness.api.backend import Hosts
+from harness.api.backend import Host, Hosts
 from harness.api.machine import CLIENTS, MACHINE, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
 from nodes.agent.injectors import netem
@@ -140,6 +141,48 @@ async def sudo_password(local: LocalCluster) -> None:
 
 def test_a_sudo_password_works_and_is_never_shown(tmp_path: Path) -> None:
     on_cluster(sudo_password, tmp_path, machines=1)
+
+
+NOISY_LOGIN = r"""
+head -c 300000 /dev/urandom
+printf '\nacked:~$ \n\033]0;title\007'
+echo "$SSH_ORIGINAL_COMMAND" >&2
+(while printf 'You have mail.' && head -c 200000 /dev/zero >&2 && [ -d /proc/$$ ]; do sleep 0.01; done) &
+eval "$SSH_ORIGINAL_COMMAND"
+"""
+
+
+async def noisy_login(local: LocalCluster) -> None:
+    lab = await Lab.build(local, sudo_rule="ALL=(ALL) ALL", sshd="ForceCommand . ~/login.sh")
+    (lab.directory / "users" / USER / "login.sh").write_text(NOISY_LOGIN)
+    os.environ[login.SUDO_PASSWORD] = SUDO_PASSWORD
+    async with up(lab, lab.hosts(user=USER, sudo=True)) as cluster:
+        n1, lines = cluster.machines["n1"], Lines()
+        connection = n1.channel._connection
+        await n1.start("count", ["sh", "-c", COUNT], on_line=lines)
+        await lines.wait_for(b"100")
+        assert (await n1.run(["head", "-c", "500000", "/dev/zero"])).stdout == bytes(500_000)
+        assert n1.channel._connection is connection
+
+
+def test_output_of_login_scripts_and_their_background_jobs_is_ignored(tmp_path: Path) -> None:
+    on_cluster(noisy_login, tmp_path, machines=1)
+
+
+async def included_config(local: LocalCluster) -> None:
+    lab = await Lab.build(local)
+    (lab.directory / "ssh_config").write_text(f"Include {lab.directory}/*.conf\n")
+    (lab.directory / "hosts.conf").write_text(
+        "Host db1\n HostName 10.77.0.1\nHost db2\n HostName 10.77.0.2\n"
+        f"Host db*\n User root\n IdentityFile {lab.key}\n"
+    )
+    hosts = lab.hosts(ssh_config=str(lab.directory / "ssh_config"))
+    async with up(lab, replace(hosts, hosts=(Host(host="db1"), Host(host="db2")))) as cluster:
+        assert await cluster.reach("n1", "n2")
+
+
+def test_hosts_may_be_defined_in_an_included_ssh_config(tmp_path: Path) -> None:
+    on_cluster(included_config, tmp_path, machines=2)
 
 
 async def sudo_refused(local: LocalCluster) -> None:

@@ -22,6 +22,22 @@ _PADDING = re.compile(r"(\W|_)\1{7,}")
 _NAME = re.compile(r"(?!(?:nil|none|true|false|nan|inf)\Z)[^\W\d][\w./:-]*", re.IGNORECASE)
 """Matches a string that needs no quotes, because it cannot be mistaken for a number or another type of value."""
 
+_SYNONYMS = {
+    "for_s": ("duration", "length", "for", "seconds", "heal_after"),
+    "time_limit_s": ("duration", "length", "time", "seconds", "runtime"),
+    "at_s": ("at", "start", "start_at", "start_time", "after", "delay", "time"),
+    "every_s": ("interval", "period", "repeat"),
+    "operation_timeout_s": ("timeout",),
+    "target": ("node", "nodes", "host", "hosts", "selector"),
+    "faults": ("nemesis", "steps"),
+    "clients": ("concurrency", "threads", "workers"),
+    "system": ("db", "database"),
+    "as": ("name", "id"),
+}
+"""The names that other tools use for the fields of a scenario. They take precedence over similar spellings."""
+
+_TIME_UNIT = re.compile(r"_(ms|s|secs?|seconds)$")
+
 
 def plural(count: int, noun: str) -> str:
     """Return a number with its noun: "1 write", "2 writes"."""
@@ -44,11 +60,13 @@ def first_few(texts: Sequence[object], most: int) -> str:
 
 
 def suggest(wrong: str, allowed: Iterable[str]) -> str:
-    """Return "; did you mean 'x'?" with the closest allowed spelling, or "". Case and separators are ignored."""
+    """Return "; did you mean 'x'?" with a synonym or the closest spelling, or "". Case is ignored."""
     plain = {_plain(name): name for name in allowed}
     if (new := renamed.NAMES.get(wrong)) and _plain(new) in plain:
         return f"; it was renamed to '{new}' in release 0.4."
-    found = difflib.get_close_matches(_plain(wrong), plain, n=1)
+    word = _TIME_UNIT.sub("", _plain(wrong))
+    synonyms = [name for name in plain if word in _SYNONYMS.get(name, ())]
+    found = synonyms or difflib.get_close_matches(_plain(wrong), plain, n=1)
     return f"; did you mean '{plain[found[0]]}'?" if found else ""
 
 

@@ -662,3 +662,20 @@ def test_the_preconditions_of_a_recurring_step_refer_to_their_own_round(field: s
 def test_a_step_cannot_recur_without_bounds() -> None:
     with pytest.raises(ScenarioError, match="every_s: a step can recur at most"):
         scenario_file.parse(RECURRING.replace("every_s: 10", "every_s: 0.000001"), "s.yaml")
+
+
+@pytest.mark.parametrize(
+    ("text", "field"),
+    [
+        ("faults: [{kill: {}, duration: 1s}]", "for_s"),
+        ("faults: [{kill: {}, Duration-ms: 1}]", "for_s"),
+        ("faults: [{kill: {}, start: 1}]", "at_s"),
+        ("faults: [{kill: {}, interval_s: 1}]", "every_s"),
+        ("faults: [{kill: {}, durin: []}]", "during"),
+        ("duration: 3", "time_limit_s"),
+        ("workload: {name: append, concurrency: 3}", "clients"),
+    ],
+)
+def test_a_field_name_from_another_tool_suggests_the_field_with_that_meaning(text: str, field: str) -> None:
+    with pytest.raises(ScenarioError, match=f"did you mean '{field}'"):
+        scenario_file.parse(f"name: s\n{text}", "s.yaml")

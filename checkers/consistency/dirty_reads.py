@@ -88,7 +88,7 @@ class DirtyReads(Checker):
                 return result_of(self.name, f"{summary}, as the contract allows", statistics=statistics)
             return result_of(self.name, "every value that a read showed survived", statistics=statistics)
         counts = ", ".join(f"{statistics[status]} {status}" for status in LossStatus if statistics[status])
-        findings = LossTotals(run.injections, losses).findings(
+        findings = LossTotals(losses).findings(
             partial(_explanation, facts), partial(_diagnosis, facts), what="read and then lost"
         )
         return result_of(self.name, f"{summary}: {counts}", findings, statistics=statistics)

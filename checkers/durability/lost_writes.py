@@ -22,6 +22,7 @@ from checkers.durability.classifier import LossClassifier, LostElement
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_violations
 from checkers.evidence.facts import RunFacts
+from checkers.evidence.ledger import Ledger
 from checkers.evidence.text import (
     at,
     becomes_primary,
@@ -57,7 +58,7 @@ class Durability(Checker):
         facts = RunFacts(run)
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
-        totals = LossTotals(run.injections, LossClassifier(facts).classify(rows))
+        totals = LossTotals(LossClassifier(facts).classify(rows))
         rivals = tuple(_find_reused_epochs(facts))
         others = (*integrity_violations(facts), *_find_missing_evidence(facts))
         explanation, diagnose = partial(loss_explanation, facts), partial(loss_diagnosis, facts)
@@ -68,7 +69,7 @@ class Durability(Checker):
             "looked_for": ledger.operations(ledger.acknowledged() & ledger.covered),
         }
         if statistics["looked_for"]:
-            statistics |= {**totals.counts(), **totals.rpo()}
+            statistics |= {**totals.counts(), **totals.rpo(ledger, run.injections)}
         summary = (
             _summary(run, statistics)
             + _missing_key_error(facts, rows)
@@ -193,12 +194,11 @@ class _LossGroup:
 class LossTotals:
     """Counts and groups lost writes. Only the first few of each group are kept in full, to limit memory use."""
 
-    def __init__(self, injections: Iterable[Injection], losses: Iterable[LostElement]) -> None:
-        self._began = {injection.id: injection.from_ns for injection in injections}
+    def __init__(self, losses: Iterable[LostElement]) -> None:
         self._groups: dict[tuple[LossStatus, str], _LossGroup] = defaultdict(_LossGroup)
         self._bytes = 0
-        self._acknowledged: dict[int, tuple[int, int]] = {}
-        """For each injection, the first and last acknowledgement time of the writes whose loss it caused."""
+        self._rows, self._causes = array("q"), array("q")
+        """The ledger row of each lost write, and the id of the injection that caused its loss (-1 if unknown)."""
         for loss in losses:
             self._add(loss)
 
@@ -211,20 +211,12 @@ class LossTotals:
             counts[str(status)], counted = len(new), np.concatenate((counted, new))
         return {"lost": len(counted), **counts}
 
-    def rpo(self) -> dict[str, Any]:
-        """Return the measured RPO in operations, bytes and seconds.
-
-        The RPO in seconds starts at the acknowledgement of the oldest lost write. It ends at the start of the
-        fault that caused the loss, or at the acknowledgement of the newest lost write if that is later.
-        """
-        ages = [
-            max(self._began[injection], last) - first
-            for injection, (first, last) in self._acknowledged.items()
-        ]
+    def rpo(self, ledger: Ledger, injections: Iterable[Injection]) -> dict[str, Any]:
+        """Return the measured RPO: the lost operations and bytes, and the longest loss window in seconds."""
         return {
             "rpo_operations": self.counts()["lost"],
             "rpo_bytes": self._bytes,
-            "rpo_seconds": max(ages, default=0) / 1e9,
+            "rpo_seconds": max(self._loss_windows_ns(ledger, injections)) / 1e9,
         }
 
     def findings(
@@ -250,6 +242,31 @@ class LossTotals:
                     found.append(summarize_remaining(VERDICTS[status], f"{what}, {status}", entries))
                 yield from (replace(finding, diagnosis=diagnosis) for finding in found)
 
+    def _loss_windows_ns(self, ledger: Ledger, injections: Iterable[Injection]) -> Iterator[int]:
+        """Divide all lost writes into windows of time, and yield the length of each window.
+
+        A window starts at the acknowledgement of its oldest write. It ends at the acknowledgement of its newest
+        write, or at the start of the fault that caused the loss if that is later. A lost write starts a new window
+        if a different fault caused its loss, and its node acknowledged a surviving write since the previous loss.
+        """
+        began_ns = {injection.id: injection.from_ns for injection in injections}
+        survived = ledger.acknowledged() & ledger.present
+        causes: set[int] = set()
+        start_ns = previous_ns = end_ns = 0
+        for index in np.argsort(ledger.return_ns[np.asarray(self._rows)], kind="stable"):
+            row, cause = self._rows[index], self._causes[index]
+            at_ns = int(ledger.return_ns[row])
+            if not causes:
+                start_ns = at_ns
+            elif cause >= 0 and cause not in causes:
+                between = (ledger.call_ns > previous_ns) & (ledger.return_ns < at_ns)
+                if (survived & between & (ledger.node == ledger.node[row])).any():
+                    yield end_ns - start_ns
+                    start_ns, end_ns, causes = at_ns, at_ns, set()
+            causes.add(cause)
+            previous_ns, end_ns = at_ns, max(end_ns, at_ns, began_ns.get(cause, 0))
+        yield end_ns - start_ns
+
     def _with(self, status: LossStatus) -> Iterator[_LossGroup]:
         return (group for (each, _), group in self._groups.items() if each is status)
 
@@ -261,7 +278,5 @@ class LossTotals:
         group.epochs.append(-1 if write.epoch is None else write.epoch)
         group.offsets.append(-1 if write.offset is None else write.offset)
         self._bytes += write.size_bytes
-        if loss.classification.injections and write.return_ns is not None:
-            injection, at_ns = loss.classification.injections[0], write.return_ns
-            first, last = self._acknowledged.get(injection, (at_ns, at_ns))
-            self._acknowledged[injection] = (min(first, at_ns), max(last, at_ns))
+        self._rows.append(write.row)
+        self._causes.append(next(iter(loss.classification.injections), -1))

@@ -78,7 +78,10 @@ P99_WRITES = 100
 
 
 class Rpo(Struct, frozen=True, kw_only=True):
-    """The lost acknowledged writes: their number, their size, and the time span that they cover."""
+    """The lost acknowledged writes: their number, their size, and the time span that they cover.
+
+    If separate faults lost writes at different times, `seconds` is the longest of those spans.
+    """
 
     operations: int = 0
     bytes: int = 0

@@ -4,6 +4,9 @@ import weakref
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from checkers.durability import classifier
 from checkers.durability.classification import Classification, LossStatus
@@ -17,9 +20,7 @@ class Loss(SimpleNamespace):
 
 
 def loss(number, status, *, id=None):
-    write = SimpleNamespace(
-        id=number if id is None else id, epoch=1, offset=number, size_bytes=9, return_ns=number
-    )
+    write = SimpleNamespace(id=number if id is None else id, epoch=1, offset=number, size_bytes=9, row=number)
     return Loss(write=write, classification=Classification(status=status, reason="no reason"))
 
 
@@ -32,7 +33,7 @@ def test_loss_totals_keep_only_the_losses_that_get_an_explanation():
             watched.append(weakref.ref(each))
             yield each
 
-    totals = LossTotals((), many())
+    totals = LossTotals(many())
     assert sum(reference() is not None for reference in watched) == 3 * EXPLANATIONS
     assert totals.counts() == {"lost": 300, "forbidden": 100, "unproved": 100, "permitted": 100}
 
@@ -47,9 +48,8 @@ def test_an_operation_counts_once_by_the_worst_status_of_its_writes():
         (3, LossStatus.PERMITTED),
     ]
     found = [loss(number, status, id=id) for number, (id, status) in enumerate(statuses)]
-    totals = LossTotals((), found)
+    totals = LossTotals(found)
     assert totals.counts() == {"lost": 3, "forbidden": 1, "unproved": 1, "permitted": 1}
-    assert totals.rpo() == {"rpo_operations": 3, "rpo_bytes": 54, "rpo_seconds": 0}
 
 
 @pytest.mark.parametrize("at_once", [1, 2, 7])
@@ -66,3 +66,47 @@ def test_the_batch_size_of_loss_lookups_does_not_change_the_result(monkeypatch, 
     assert result.statistics["permitted"] == 18
     monkeypatch.setattr(classifier, "_BATCH_SIZE", at_once)
     assert Durability().check(script.run("n2")) == result
+
+
+@given(
+    writes=st.lists(st.tuples(st.integers(200, 9000), st.sampled_from(["n1", "n2"])), min_size=1),
+    faults=st.lists(
+        st.tuples(st.sampled_from(["partition", "kill", "pause"]), st.integers(200, 9000)), max_size=3
+    ),
+    node_events=st.booleans(),
+)
+def test_the_rpo_of_a_split_brain_spans_all_lost_writes_whenever_the_faults_end(writes, faults, node_events):
+    script = Script(Mode.ASYNC)
+    script.bootstrap()
+    script.write(0, at=100, entry=(1, 1), on=NODES)
+    for fault, until in faults:
+        script.injection(fault, "n1", at=150, until=until)
+    script.elected("n2", 2, at=190, log=(1, 1), heard=("n2", "n3"))
+    kept, lost_ns = [0], []
+    for value, (at, node) in enumerate(sorted(writes), start=1):
+        if node == "n1":
+            lost_ns.append(script.write(value, at=at, entry=(1, len(lost_ns) + 2)).return_ns)
+        else:
+            kept.append(value)
+            script.write(value, at=at, entry=(2, len(kept)), on=("n2",), by="n2")
+    script.final("n2", {"list-0": kept}, at=10_000)
+    run = script.run("n2")
+    statistics = Durability().check(run if node_events else replace(run, reports=False, events=())).statistics
+    assert statistics["rpo_operations"] == len(lost_ns)
+    assert statistics["rpo_seconds"] == (max(lost_ns, default=0) - min(lost_ns, default=0)) / 1e9
+
+
+@given(spans_ms=st.lists(st.integers(2, 500), min_size=2, max_size=2))
+def test_the_rpo_of_separate_failovers_is_the_longest_loss_window(spans_ms):
+    script = Script(Mode.ASYNC)
+    script.bootstrap()
+    for epoch, span_ms in enumerate(spans_ms, start=1):
+        old, new, at = NODES[epoch - 1], NODES[epoch], 2000 * epoch
+        script.write(epoch, at=at - 600, entry=(epoch, epoch), on=NODES, by=old)
+        script.write(10 + epoch, at=at - span_ms - 1, entry=(epoch, epoch + 1), on=(old,), by=old)
+        script.injection("kill", old, at=at, until=at + 500)
+        script.elected(new, epoch + 1, at=at + 100, log=(epoch, epoch), heard=sorted(set(NODES) - {old}))
+    script.final("n3", {"list-0": [1, 2]}, at=10_000)
+    assert Durability().check(script.run("n3")).statistics["rpo_seconds"] == pytest.approx(
+        max(spans_ms) / 1000
+    )

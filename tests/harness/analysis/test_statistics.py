@@ -1,4 +1,5 @@
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -211,3 +212,22 @@ def test_shifting_all_times_changes_nothing(shift_ms: int) -> None:
         )
 
     assert shifted(0) == shifted(shift_ms)
+
+
+@given(
+    outages=st.lists(st.tuples(st.integers(1000, 9000), st.integers(300, 3000)), min_size=1, max_size=3),
+    healed_ms=st.integers(600, 13_000),
+    outcome=st.sampled_from([Outcome.FAIL, Outcome.INFO]),
+)
+def test_the_rto_is_the_longest_gap_between_acknowledgements_whenever_the_fault_ends(
+    outages: list[tuple[int, int]], healed_ms: int, outcome: Outcome
+) -> None:
+    history = [
+        write(
+            at, at + 2, outcome=outcome if any(0 <= at - start < ms for start, ms in outages) else Outcome.OK
+        )
+        for at in range(0, 13_000, 20)
+    ]
+    acknowledged_ns = [each.return_ns for each in history if each.outcome is Outcome.OK]
+    longest_ns = max(later - earlier for earlier, later in pairwise(acknowledged_ns))
+    assert statistics(history, fault(500, healed_ms)).rto == longest_ns / 1e9

@@ -86,7 +86,7 @@ def is_being_cancelled() -> bool:
 def refuse_stray_cancellation(what: str) -> Iterator[None]:
     """Convert a CancelledError to a HarnessError, unless the current task is really being canceled.
 
-    Otherwise a plugin that cancels and awaits one of its own tasks would appear to cancel the run.
+    A plugin gets a CancelledError if it awaits a task that it has canceled. That must not cancel the whole run.
     """
     try:
         yield

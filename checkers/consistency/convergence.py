@@ -197,7 +197,7 @@ class _Difference(Struct, frozen=True):
 def diagnoses(facts: RunFacts, views: Mapping[str, Views]) -> Iterator[tuple[list[str], Diagnosis]]:
     """Group the keys that differ, and yield each group with its diagnosis.
 
-    If a key is a counter that differs only on nodes with wrong data in other keys, it is grouped with those keys.
+    A differing counter is grouped with other keys if the same nodes have wrong data in those keys.
     """
     uneven = {key: list(_uneven_writes(facts, key, shown)) for key, shown in views.items()}
     required = (times for found in uneven.values() for write, times in found if _must_survive(facts, write))

@@ -113,7 +113,7 @@ class Model(ABC):
 
     @abstractmethod
     def is_harmless(self, call: Call) -> bool:
-        """Return whether applying the call as early as possible never rules out a valid order."""
+        """Return whether the search may apply the call immediately, without trying other orders."""
 
 
 class RegisterModel(Model):
@@ -318,7 +318,7 @@ class _Search:
     def _admit(
         self, state: Hashable, started: int, candidates: tuple[int, ...], horizon_ns: float
     ) -> _Configuration:
-        """Add as candidates the calls that began no later than the earliest return of any remaining call."""
+        """Extend the candidates. A call may come next unless a remaining call returned before it began."""
         end = started
         while end < len(self._calls) and self._calls[end].call_ns <= horizon_ns:
             horizon_ns = min(horizon_ns, self._returns_ns[end])

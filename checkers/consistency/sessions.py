@@ -2,9 +2,9 @@
 
 - Read your writes: a read shows its client's earlier writes.
 - Monotonic reads: a read shows what its client has read before.
-- Monotonic writes: a read that shows a client's write also shows that client's earlier writes.
-- Writes follow reads: a read that shows a client's write also shows what that client had read before writing.
-- Prefix: a read that shows a write also shows every write that was acknowledged before that write was invoked.
+- Monotonic writes: if a client writes A and then B, a read that shows B also shows A.
+- Writes follow reads: if a client reads A and then writes B, a read that shows B also shows A.
+- Prefix: if A is acknowledged before B is invoked, a read that shows B also shows A.
 
 Only the primary guarantees the first two. Every node guarantees the last three, because all nodes apply one log in
 order. If the system does not guarantee linearizable reads under the faults of this run, the checker only collects

@@ -1,24 +1,23 @@
-"""Classifies a lost write from the outside: from faults, replies, reads and periodic samples of the nodes' roles.
+"""Decides whether the loss of a write is permitted, if the nodes do not report what they store.
 
-The *successor* is the node that acknowledged the next surviving write in the same log, and the *horizon* is the
-time of that acknowledgement. A log has no gaps, so the lost write was already missing at the horizon, and only
-earlier faults can explain its loss. If no later write survived, there is no horizon, and the successor is the
-final primary. The system's *contract* declares how many copies it guarantees and which causes of loss it permits.
+The evidence consists of the faults, the clients' operations, and periodic samples of the nodes' roles. A loss is
+**permitted** if the evidence shows a cause that the system's guarantees allow, such as the destruction of every
+disk that had the write. It is **unproved** if such a cause is only possible, and **forbidden** otherwise.
 
-`classify_by_holders` applies if the contract guarantees copies on several nodes. The acknowledging node must have
-had a copy, as must every replica that the contract requires. Any other node may have had one if the write could
-reach it in time. A *holder set* is a minimal set of such nodes that satisfies the guarantee. A loss is:
+Suppose that n1 acknowledges write A, that n2 later acknowledges write B, and that only B survives. A log has no
+gaps, so A was already missing when B was acknowledged. That time is the *horizon* of A, and n2 is the
+*successor*. Only faults before the horizon can explain the loss. If no later write survives, every fault is
+considered, and the successor is the final primary.
 
-- **permitted** if evidence shows a permitted cause that explains the loss of all copies in some holder set;
-- **unproved** if such a cause is possible, but there is no evidence for it;
-- **forbidden** if no such cause is possible, or if there is no holder set.
+If the system guarantees only a copy on the primary's disk, `classify_by_roles` looks for a failover or for the
+destruction of that disk.
 
-A new primary that lacks the write is assumed never to have received it, unless that node crashed after the write.
-A node that crashed may have lost a copy that it had confirmed, and no contract permits that.
+If it guarantees copies on several nodes, it is usually unknown which nodes had them. For example, if n1 waits for
+one of two replicas, the write was on {n1, n2} or on {n1, n3}. Each such possibility is called a *holder set*.
+`classify_by_holders` permits the loss if permitted causes explain it for at least one holder set.
 
-`classify_by_roles` applies if the contract guarantees only a copy on the primary's disk. A loss is **permitted**
-if evidence shows that this disk was destroyed, or that a node without the write took over. It is **unproved** if a
-failover may have gone unnoticed between two samples, and **forbidden** otherwise.
+If a promoted node lacks the write, it is assumed never to have received it. This assumption is not made if the
+node crashed after the write, because it may then have lost a copy that it had confirmed.
 """
 
 from bisect import bisect_left
@@ -50,7 +49,7 @@ from harness.text import plural
 
 
 class WriteTrace(Struct, frozen=True, kw_only=True):
-    """A write that must have had its guaranteed copies by `existed_ns`.
+    """The origin of a write. `existed_ns` is the deadline for its copies, normally its acknowledgement.
 
     `degraded` means that the primary was running with too few replicas, so only its own copy was guaranteed.
     """
@@ -128,9 +127,9 @@ class BlackBoxLoss:
     def at_final_cut(self) -> "BlackBoxLoss | None":
         """Return the evidence for deciding whether a final power cut of all nodes lost the write.
 
-        The write is treated as if it had been made at the time of the last read that showed it on the last
-        primary. Return None if there was no such read shortly before the power cut. Also return None if that
-        primary's disk was damaged, because the damage may have stayed hidden until the restart.
+        If a read showed the write on the primary shortly before the power cut, earlier faults cannot have lost it,
+        so they are ignored. Return None if there was no such read. Also return None if that primary's disk was
+        damaged, because the damage may have stayed hidden until the restart.
         """
         node = self.run.last_primary
         damaged = any(each.damage and each.node == node for each in self.facts.destructions)
@@ -245,7 +244,7 @@ def classify_by_holders(loss: BlackBoxLoss) -> Classification:
     if unproved_cause:
         return unproved_cause
     if loss.degraded:
-        guarantee = "a degraded acknowledgement guarantees the primary's own disk"
+        guarantee = "a degraded write must still be on the primary's disk"
     gone = loss.destroyed(loss.node)
     destruction = (
         f"{_describe_destruction(gone)}, but the other nodes kept theirs"

@@ -151,7 +151,7 @@ class LossClassifier:
         return reclassify(facts, trace.write, found, loss.horizon_ns)
 
     def _allow_for_forced_promotion(self, found: Classification, trace: WriteTrace) -> Classification:
-        """Change a forbidden loss to unproved if the write was made after a forced promotion and was degraded.
+        """Classify the loss of a degraded write as unproved if its primary was promoted by force.
 
         A degraded write has fewer copies than usual. An election can allow for that only if the voters know that
         the primary was degraded, and they may not know this if it was promoted without a vote.
@@ -198,7 +198,7 @@ _SUCCESSOR_LACKED = (
 
 
 def reclassify(facts: RunFacts, write: LedgerRow, found: Classification, until_ns: int) -> Classification:
-    """Revise the classification `found` if a switchover that began by `until_ns` replaced the write's primary."""
+    """Revise the classification `found` if the write's primary began a switchover by `until_ns`."""
     if (switchover := _switchover_ending_term(facts, write, until_ns)) is None:
         return found
     permitted_as_failover = found.permit in _AFTER_A_FAILOVER

@@ -12,8 +12,8 @@ node events, in which each node reports what it has stored:
 - While a fault makes a disk fake its flushes, the disk counts as storing every write, as the node cannot tell.
 - Some systems may *degrade*, that is, continue with fewer copies. A write that is acknowledged as degraded must be
   on the primary's disk, and on the replicas that were in sync at some moment during the write.
-- If a system degrades without telling clients, only the primary's copy is required when a fault may have made it
-  degrade. Any fault may do so, except a stall or partition that is much shorter than the system's timeouts.
+- Some systems degrade without telling clients. After a fault, only their primary's copy is required. Stalls and
+  partitions that are much shorter than the system's timeouts do not count as such a fault.
 
 Without node events, the checker can prove that there were too few copies, but never that there were enough. It
 then also counts a replica's copy as missing if a partition kept the replica from confirming the write.

@@ -64,7 +64,7 @@ class AnomalousReads:
         self.last_shown: dict[Element, dict[str, int]] = {}
         """For each `absent` element and each node, when the last read that showed the element was invoked."""
         self.reads: dict[tuple[str, str], list[ReadSummary]] = defaultdict(list)
-        """The reads that a primary may have answered, by node and key, for keys with a write that is missing."""
+        """The reads of keys that lost a write, by node and key. Reads known to be from replicas are left out."""
         self.any_shown = False
         """Whether any read returned an element while the workload was still running."""
         self.saw_absent = array("q")
@@ -141,8 +141,8 @@ class _Order:
     """Finds reads of lists that certainly contradict the final list.
 
     If a failover loses an append and the client retries it, the append can get a different position in the list.
-    A read that showed the old position is not a violation. After a possible failover, the order is therefore
-    checked only if clients can never read a write that a failover could lose.
+    A read that showed the old position is not a violation. So if the system lets clients read such appends, the
+    order is not checked after a possible failover.
     """
 
     def __init__(self, facts: RunFacts) -> None:

@@ -103,8 +103,8 @@ class RunFacts:
     def may_forget(self, before: Elected, after: Elected) -> bool:
         """Return whether a node that won the election `before` may reuse an epoch number in the election `after`.
 
-        It may do so if its disk was destroyed and it was the only voter, or if it or a voter may have forgotten
-        the epoch because of faked flushes.
+        This is permitted in two cases. Either the node lost its disk and was the only voter, or a disk that faked
+        its flushes may have made one of the voters forget the epoch.
         """
         if after.heard == (after.node,) and self.lost_its_disk(before, after):
             return True

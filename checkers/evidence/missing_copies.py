@@ -1,4 +1,4 @@
-"""Explains writes that were acknowledged with too few copies: whose copy was missing, and in which situation.
+"""Explains why writes were acknowledged with too few copies, and which nodes lacked a copy.
 
 Three *situations* can explain missing copies: a disk reports errors, a primary has stepped down, or a primary is
 *degraded*, which means that it continues with fewer copies than usual.

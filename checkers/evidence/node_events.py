@@ -1,7 +1,7 @@
 """Indexes the node events of a run, which are the nodes' own reports of what they stored, truncated and so on.
 
 A server process emits an event before it tells anyone else what it did, and the harness receives these events in
-order. If no event up to a given one reports a log entry as stored, the process had not stored the entry by then.
+order. So at the time of any event, the process had stored only the entries that it had already reported.
 """
 
 from array import array

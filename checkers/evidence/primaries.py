@@ -105,7 +105,7 @@ class Terms:
         return self.stepped_down(node, promotion.until_ns, by_ns)
 
     def outdated(self, node: str, term: Term, at_ns: int) -> bool:
-        """Return whether a sample near `at_ns` shows that `node`, a former primary, did not yet know of `term`."""
+        """Return whether the former primary `node` was unaware of `term`, according to a sample near `at_ns`."""
         sample = self._next(node, at_ns - SAMPLE_NS)
         if sample is None or sample.at_ns > at_ns + SAMPLE_NS or node == term.node:
             return False

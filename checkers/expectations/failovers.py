@@ -29,12 +29,11 @@ _CAME_BACK = (Effect.PAUSED, Effect.SLOWED, Effect.NETWORK_CUT)
 
 
 def fenced(run: RecordedRun) -> Answer:
-    """Check that a primary that returned from a pause or a partition acknowledged no write that was then lost.
+    """Check that an old primary is fenced when it returns from a pause or a partition.
 
-    Such a primary must acknowledge only writes that its successor has. With asynchronous replication it cannot
-    know which writes those are, so a lost write is a violation only if it was invoked after the successor's
-    election. The statistic `residual_s` is the time from that election to the last acknowledgement of a lost
-    write.
+    It is a violation if the old primary acknowledges a write after its successor's election and the write is lost.
+    With asynchronous replication, writes that were already in progress at the election are exempt. The statistic
+    `residual_s` is the time from that election to the last acknowledgement of a lost write.
     """
     facts = RunFacts(run)
     returned = [(former, election) for election in _takeovers(run) if (former := _came_back(facts, election))]
@@ -158,6 +157,6 @@ def suffix(run: RecordedRun) -> Answer:
             return broken(f"offset {first} of epoch {epoch} was lost, but the later offset {last} survived")
     proper = [epoch for epoch in lost if epoch in survived]
     if not proper:
-        return not_shown("every epoch that lost writes lost all of them")
+        return not_shown("only whole epochs were lost, not the suffix of an epoch")
     epoch = proper[0]
     return met(f"epoch {epoch} survived up to offset {survived[epoch]} and was lost from {lost[epoch]} on")

@@ -66,7 +66,7 @@ class Backend(Plugin):
     entry_point_group = "acked.backends"
 
     no_shell: str = ""
-    """Set only by a backend that cannot run programs on the nodes: an error message that explains why."""
+    """If the backend cannot run programs on the nodes, this is an error message that explains why."""
 
     @abstractmethod
     def cluster(self, config: ClusterConfig) -> Cluster:

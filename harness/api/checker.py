@@ -63,8 +63,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     follows: tuple[str, ...] = ()
     """Other possible causes of these findings, in the form `checker[/clause[/shape]]`."""
     through: Sequence[Sequence[int]] = ()
-    """Sets of operation ids. A cause in `follows` explains these findings only if it affected some operation in
-    each set."""
+    """Sets of operation ids. A cause in `follows` applies only if it affected an operation in every set."""
     consequence: tuple[int, str, str] | None = None
     """Replaces `title` if another cause explains these findings. Example: (3, "stale read", "stale reads")."""
 

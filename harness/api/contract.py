@@ -294,7 +294,7 @@ class Contract(Struct, frozen=True, kw_only=True):
 
     @property
     def _logs(self) -> int:
-        """The smallest n such that any n logs together contain every acknowledged write."""
+        """The number of logs that an election must compare to be certain to find every acknowledged write."""
         return len(self.nodes) - self.copies.count + 1
 
     def enough(self, *, primary: str, on_disk: Collection[str], in_memory: Collection[str] = ()) -> bool:

@@ -2,6 +2,7 @@
 
 import difflib
 import json
+import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
@@ -112,6 +113,14 @@ def duration_s(text: str) -> int:
 def size_bytes(text: str) -> int:
     """Parse a size such as `10G` into bytes. Raises ValueError."""
     return _with_unit(text, {"M": 10**6, "G": 10**9, "T": 10**12}, "10G")
+
+
+def duration(seconds: float) -> str:
+    """Return a duration such as "7s", "3m 20s" or "2h 5m"."""
+    minutes, rest = divmod(max(0, math.ceil(seconds)), 60)
+    if minutes >= 60:
+        return f"{minutes // 60}h {minutes % 60}m"
+    return f"{minutes}m {rest}s" if minutes else f"{rest}s"
 
 
 def clock(seconds: float) -> str:

@@ -115,6 +115,8 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The origin of each omitted option, by name. The values of these options are not kept."""
     loose: tuple[str, ...] = ()
     """The options in `left_out` that a server may ignore."""
+    followed: tuple[str, ...] = ()
+    """The options in `left_out` that take effect anyway, because the adapter sets them to match the files."""
     from_host: tuple[str, ...] = ()
     """The locations of include directives with an absolute path, which Acked resolved on this host."""
     beside: tuple[str, ...] = ()
@@ -123,6 +125,16 @@ class Configuration(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The options that the adapter checks for risks. Each value is replaced by the name of the matching check."""
     answers: tuple[ServerSetting, ...] = ()
     """The settings that a server reported when it ran with this configuration. Empty before it has run."""
+
+    @property
+    def unused(self) -> tuple[str, ...]:
+        """The options whose values had no effect. If another line of an option was used, the origin is added."""
+        used = {line.name for line in self.taken}
+        return tuple(
+            f"{name} at {origin}" if name in used else name
+            for name, origin in self.left_out.items()
+            if name not in self.followed
+        )
 
 
 class Deployment(Struct, frozen=True):
@@ -153,6 +165,8 @@ class Risk(Struct, frozen=True, kw_only=True):
     fix: Fix = {}
     """The settings that remove the risk, if any. If they create new risks, Acked also applies the fixes for those
     risks."""
+    replicas: bool = False
+    """Whether the risk exists only with replicas. This is implied if all `fault_scenarios` need replicas."""
     known_issue: str = ""
     """A scenario for `acked run` that demonstrates the risk. Reports suggest it if no run has shown the risk."""
     source: str = ""

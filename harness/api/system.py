@@ -377,6 +377,9 @@ class System(Plugin):
     known_bad_configurations: Sequence[KnownBadConfiguration] = ()
     """Modes that are known to lose writes in a given scenario."""
 
+    title: str = ""
+    """The name in the first line of the output, if it differs from the name that users type."""
+
     examples: Path | None = None
     """A directory of scenario files, which `acked verify --full` runs."""
 

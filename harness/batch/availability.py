@@ -146,7 +146,7 @@ class _MachineTrial:
             return BackendSupport(None, "the scenario needs a database of your own")
         no_programs = self.backend.no_shell or plugins.implements(self.backend, Backend.new_event_loop)
         if scenario and no_programs and not assembly.can_simulate(scenario.system):
-            return BackendSupport(False, f"{scenario.system} needs machines that run real programs")
+            return BackendSupport(False, f"{scenario.system} cannot be simulated")
         if scenario and self.backend.no_shell:
             return BackendSupport(False, self.backend.no_shell)
         if not self._remote and build not in self._refusals:

@@ -48,6 +48,9 @@ from harness.verdict import Verdict, merge
 
 MOST_SEEDS = 10
 
+UNSUCCESSFUL = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
+"""The states of a test case that ran but did not pass."""
+
 
 def conclude_batch(
     batch: Batch, test_cases: Sequence[TestCaseResult], *, gaps: Sequence[str] = ()
@@ -106,7 +109,7 @@ def conclude_test_case(
         why = "; ".join(dict.fromkeys(f"known as {each.issue}: {each.reason}" for each in entries if each))
     elif first.expects_violation and example.verdict is not Verdict.ERROR and not example.skipped:
         missed, why = f"not found in {plural(len(runs), 'run')}", ""
-        headline = f"found as intended: {headline}" if state is TestCaseState.PASSING else missed
+        headline = f"the planted bug was found: {headline}" if state is TestCaseState.PASSING else missed
     return TestCaseResult(
         name=name,
         group=group,
@@ -207,7 +210,7 @@ def _findings(batch: Batch) -> Iterator[BatchFinding]:
 
 def _gaps(batch: Batch) -> Iterator[str]:
     if batch.failure:
-        yield f"no further runs: {batch.failure}"
+        yield f"the remaining runs were cancelled: {batch.failure}"
     if not batch.record.finished:
         yield f"the {'nightly run' if batch.record.command == NIGHTLY else 'batch'} has not finished"
     yield from batch.damaged
@@ -242,14 +245,13 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
         yield f"{plural(len(names), 'run')} in {where}: {text}"
 
 
-_FAILING = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
-
-
 def save(result: BatchResult) -> str | None:
     """Copy the scenarios of unsuccessful runs into a subdirectory. Return its name, or None if there are none."""
     directory = Path(result.directory)
     test_cases = {
-        test_case.name: test_case.example for test_case in result.test_cases if test_case.state in _FAILING
+        test_case.name: test_case.example
+        for test_case in result.test_cases
+        if test_case.state in UNSUCCESSFUL
     }
     examples = (
         *test_cases.values(),

@@ -54,7 +54,7 @@ class Retries:
                 await asyncio.wait(self._first_tries)
             if self._executor.interrupts.stop.is_set() or self._budget.left_s <= 0:
                 return entry
-            self._note(f"{planned.name} ended as {first.verdict} and will be retried")
+            self._note(f"{planned.name} will be retried, because its verdict was {first.verdict}")
             again = directory.with_name(directory.name + AGAIN)
             return combine(entry, first, await self._executor.make(planned, again, self._budget.left_s))
 

@@ -60,7 +60,9 @@ def simulate(request: SimulationRequest) -> SimulationReply:
             if request.twice:
                 shutil.rmtree(directory)
                 if (again := _simulate(request.scenario, directory).digest) != reply.digest:
-                    raise HarnessError(f"one seed gave two different runs: {reply.digest} and {again}")
+                    raise HarnessError(
+                        f"the same seed gave two different simulations: {reply.digest} and {again}"
+                    )
         except Exception as error:
             failed = unchecked_result(request.scenario, error=f"{type(error).__name__}: {error}")
             reply = SimulationReply(summary=summarize(failed, directory=None))

@@ -19,7 +19,7 @@ from harness.scenario.overrides import Override
 from harness.text import duration_s, size_bytes
 from harness.verdict import FailOn
 
-NO_HOSTS = "no hosts are named: use --nodes-file or --node"
+NO_HOSTS = "no hosts were given: use --nodes-file or --node"
 
 _PASSWORDS = {"ask_password": "ACKED_SSH_PASSWORD", "ask_sudo_password": "ACKED_SUDO_PASSWORD"}
 
@@ -29,6 +29,8 @@ class HostOptions(NamedTuple):
 
     hosts: Hosts
     arguments: tuple[str, ...]
+    prompts: tuple[str, ...] = ()
+    """The options that asked for a password. A child process inherits the passwords instead."""
 
 
 def with_host_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -44,7 +46,7 @@ def with_host_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option("--ask-sudo-password", is_flag=True, help="Ask for the sudo password of the hosts.")
     @functools.wraps(command)
     def with_hosts(*, nodes_file: Path | None, node: tuple[str, ...], accept: bool, **others: Any) -> int:
-        passwords = [variable for option, variable in _PASSWORDS.items() if others.pop(option)]
+        passwords = {option: variable for option, variable in _PASSWORDS.items() if others.pop(option)}
         if nodes_file is None and not node:
             if accept or passwords:
                 raise UsageError(NO_HOSTS)
@@ -52,14 +54,15 @@ def with_host_options(command: Callable[..., int]) -> Callable[..., int]:
         if nodes_file and node:
             raise UsageError("name the hosts by --nodes-file or by --node, not by both")
         hosts = hosts_file.load(nodes_file) if nodes_file else hosts_file.of_options(node)
-        for variable in passwords:
+        for variable in passwords.values():
             os.environ[variable] = click.prompt(variable, hide_input=True, err=True)
         arguments = ["--nodes-file", str(nodes_file.resolve())] if nodes_file else []
         arguments += [part for address in node for part in ("--node", address)]
         if accept:
             hosts = replace(hosts, accept_new=True)
             arguments.append("--accept-new-host-keys")
-        return command(hosts=HostOptions(hosts, tuple(arguments)), **others)
+        prompts = tuple(f"--{option.replace('_', '-')}" for option in passwords)
+        return command(hosts=HostOptions(hosts, tuple(arguments), prompts), **others)
 
     return with_hosts
 
@@ -86,13 +89,19 @@ class BatchOptions(NamedTuple):
     fail_on: FailOn
     results: Path
     as_json: bool
+    verbose: bool
 
     @property
     def backend(self) -> str | None:
         """The backend, for a command that accepts only one. Raises UsageError if the user gave several."""
         if self.backends[1:]:
-            raise UsageError("--backend: name only one backend here")
+            raise UsageError("--backend: this command accepts only one backend")
         return self.backends[0] if self.backends else None
+
+    @property
+    def host_arguments(self) -> tuple[str, ...]:
+        """The options with which the user can select the same hosts again."""
+        return (*self.hosts.arguments, *self.hosts.prompts) if self.hosts else ()
 
     def all_changes(self) -> list[Override]:
         """Return `--set`, `--system` and `--backend` as scenario overrides. Raises UsageError."""
@@ -124,7 +133,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             "backends",
             multiple=True,
             metavar="NAME",
-            help="The backend that provides the machines.",
+            help="Where the nodes run, such as local, sim, ssh or vagrant.",
         )
         @with_host_options
         @options.jobs
@@ -139,12 +148,14 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             help="Stop after this long, such as 10m or 6h.",
         )
         @click.option(
-            "--shrink/--no-shrink", default=None, help="Whether to minimize the scenario of each violation."
+            "--shrink/--no-shrink",
+            default=None,
+            help="Whether to reduce each failing scenario to a minimal one.",
         )
         @click.option(
             "--resume",
             type=options.DIRECTORY,
-            help="Save runs in this directory. If it contains a batch, resume that batch.",
+            help="Continue the interrupted command that saved its runs in this directory, or start there.",
         )
         @click.option(
             "--max-size",
@@ -152,7 +163,9 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             metavar="SIZE",
             help="Delete old runs to keep their total size below SIZE, such as 2G.",
         )
-        @click.option("--allow-skipped", is_flag=True, help="Leave skipped test cases out of the verdict.")
+        @click.option(
+            "--allow-skipped", is_flag=True, help="Allow a pass even if this host cannot run some test cases."
+        )
         @options.fail_on
         @click.option(
             "--results",
@@ -161,6 +174,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
             help="The directory in which results are saved.",
         )
         @options.as_json
+        @options.verbose
         @functools.wraps(command)
         def with_options(*, assignments: tuple[str, ...], **others: Any) -> int:
             files = others.pop("config_files", None)  # Only some commands have `options.config`.

@@ -25,26 +25,23 @@ from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
 from harness.batch.suite import Suite
 from harness.batch.workers import DaskWorkers
-from harness.cli import options, steps
+from harness.cli import batch_output, options, steps
 from harness.cli.batch_options import BatchOptions
-from harness.cli.display import Colored, Display, print_json
+from harness.cli.display import Display, print_json, say
 from harness.cli.progress import BatchProgress
-from harness.errors import AckedError, UsageError
+from harness.errors import UsageError
 from harness.files import hold
 from harness.history.record import run_directory
-from harness.history.record.batch_result import BATCH_FILE, BatchResult, Section, TestCaseState
+from harness.history.record.batch_result import BATCH_FILE, BatchResult, TestCaseState
 from harness.masking import Mask
-from harness.report import batch_report, batch_text, junit, markdown, sequence
+from harness.report import batch_report, junit, markdown
 from harness.report.run_page import REPORT_FILE
 from harness.run import server_settings
 from harness.scenario import assembly, overrides, scenario_file
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
-from harness.text import plural
+from harness.text import first_few, plural
 from harness.verdict import Verdict, exit_code, merge
-
-_OPTIONAL_COLUMNS = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
-"""The table columns that are omitted on a narrow terminal, in this order."""
 
 
 class SuiteDefaults(NamedTuple):
@@ -58,6 +55,8 @@ class SuiteDefaults(NamedTuple):
     """The number of runs, if it is known in advance."""
     jobs: int | None = None
     shrink: bool = False
+    subject: str = ""
+    """What is tested, for the first line of the output. By default, it is derived from the scenarios."""
     outline: Sequence[str] = ()
     """Lines to print before the first run."""
     directory: Path | None = None
@@ -75,9 +74,15 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
     )
     display = Display(stderr=chosen.as_json)
-    size = f"{plural(defaults.runs, 'run')}, " if defaults.runs else ""
-    for line in (f"{size}{jobs} at a time, seed {defaults.seed}", *defaults.outline):
-        display.say(line)
+    for line in (
+        steps.header(f"{defaults.subject or _subject(suite.scenarios)}, seed {defaults.seed}"),
+        *defaults.outline,
+    ):
+        display.paragraph("", line)
+    say(
+        f"Starting {plural(defaults.runs, 'run') if defaults.runs else 'the runs'}, {jobs} at a time.",
+        err=True,
+    )
     record = replace(record, allow_skipped=chosen.allow_skipped)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     steps.provision((each.backend, each.nodes) for each in suite.scenarios)
@@ -92,10 +97,17 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         pruner.add_batch(batch_directory.read(directory))
     shrink = defaults.shrink if chosen.shrink is None else chosen.shrink
     settings = RunnerSettings(jobs=jobs, shrink=math.inf if shrink else 0.0, pruner=pruner)
-    progress = BatchProgress(display, directory, record, total=defaults.runs, jobs=jobs)
+    progress = BatchProgress(directory, record, total=defaults.runs, jobs=jobs, verbose=chosen.verbose)
     result = save(suite.conclude(work(suite, progress, settings, chosen, remote)))
-    show(result, display, chosen)
+    show(result, chosen)
     return exit_code_of(result, chosen)
+
+
+def _subject(scenarios: Sequence[Scenario]) -> str:
+    systems = list(dict.fromkeys(steps.system_title(each.system) for each in scenarios))
+    sizes = {plural(each.nodes, "node") for each in scenarios}
+    backends = dict.fromkeys(f"{each.backend} backend" for each in scenarios)
+    return ", ".join((first_few(systems, 2), *(sizes if len(sizes) == 1 else ()), *backends))
 
 
 def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) -> DaskWorkers | None:
@@ -195,33 +207,14 @@ def with_failure(result: BatchResult, failure: str) -> BatchResult:
     return replace(result, verdict=verdict, gaps=(*result.gaps, failure), damaged=True)
 
 
-def show(result: BatchResult, display: Display, chosen: BatchOptions) -> None:
-    """Print the result. The output is shortened if it does not go to a terminal."""
-    directory = Path(result.directory)
-    sections = list(batch_text.sections(result, directory))
-    if display.is_terminal:
-        tables, texts = [each for each in sections if each.rows], [each for each in sections if not each.rows]
-        if not tables and len(result.test_cases) > 1:
-            tables = [batch_text.all_test_cases(result)]
-        sections = [*tables, *batch_text.tables(result), *texts]
-        _show_charts(result, display)
-    else:
-        sections = list(batch_text.fit_to_screen(sections))
-    for section in (*batch_text.answer(result, directory), *sections):
-        _show_section(section, display)
-    display.say(Colored(result.verdict.upper(), result.verdict), f": {result.headline}")
-    for warning in batch_text.caveats(result):
-        display.say(f"  warning: {warning}")
-    display.say(f"  {result.about}")
-    if result.failed_scenarios_directory:
-        display.say(
-            f"  to rerun what failed: {batch_text.rerun_command(directory / result.failed_scenarios_directory)}"
-        )
+def show(result: BatchResult, chosen: BatchOptions, links: Sequence[str] = ()) -> None:
+    """Print the result. `links` are lines that name further reports."""
     if result.interrupted:
         same = result.command == NIGHTLY or chosen.resume
         resume = [*steps.command_words(), *(() if same else ("--resume", result.directory))]
-        display.say(f"  interrupted; to resume: {shlex.join(Mask().record(resume))}")
-    display.say(steps.last_line(directory, "report"))
+        links = (f"The command was interrupted; to resume: {shlex.join(Mask().record(resume))}", *links)
+    display = Display(stderr=chosen.as_json)
+    batch_output.show(result, display, verbose=chosen.verbose, hosts=chosen.host_arguments, links=links)
     if chosen.as_json:
         print_json(result)
 
@@ -255,26 +248,3 @@ def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (directory / name).unlink(missing_ok=True)
     return directory, record
-
-
-def _show_section(section: Section, display: Display) -> None:
-    if display.is_terminal:
-        display.say("")
-    if section.rows:
-        display.table(section.title, section.columns, section.rows, spare=_OPTIONAL_COLUMNS)
-    else:
-        display.say(section.title)
-    for line in section.lines:
-        display.say(f"  {line}")
-
-
-def _show_charts(result: BatchResult, display: Display) -> None:
-    """Print a sequence chart for each counterexample that is short enough to list its operations."""
-    for finding in result.findings:
-        if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
-            try:
-                run = steps.open_run(Path(result.directory, shortest.run), trust=False)
-                chart = sequence.format_chart(sequence.chart_of(run.directory), display.width - 2)
-            except AckedError as error:
-                chart = f"no chart: {error}"
-            _show_section(Section(f"The shortest run with {finding.key}", tuple(chart.splitlines())), display)

@@ -122,7 +122,7 @@ def _list_plugins(
 
 
 def _describe_plugin(group: str, name: str) -> _Draft:
-    text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "Its author gave no description.")
+    text = inspect.cleandoc(plugins.lookup(group, name).__doc__ or "No description is available.")
     paragraphs = [" ".join(paragraph.split()) for paragraph in text.split("\n\n")]
     return CatalogEntry(name=name, description=paragraphs), None
 
@@ -206,7 +206,7 @@ def _list_scenarios(name: str | None) -> list[CatalogEntry]:
     wanted = [name] if name and name in drafts else [each for each in drafts if (name or "") in each]
     if not wanted:
         guess = suggest(name or "", (*drafts, *(word for each in drafts for word in each.split("-")))) or ";"
-        raise UsageError(f"no scenario is called {name!r}{guess} `acked list scenarios` lists all")
+        raise UsageError(f"no scenario is called {name!r}{guess} `acked list scenarios` lists all scenarios")
     return _complete([drafts[each]() for each in wanted])
 
 
@@ -227,7 +227,7 @@ def _describe_known_issue(path: Path, known: known_issues.KnownIssue) -> _Draft:
     try:
         scenario = known_issues.load(path, known)
     except AckedError as error:  # a driver may be missing
-        return CatalogEntry(name=name, description=[f"Does not work here: {error}"]), None
+        return CatalogEntry(name=name, description=[f"Not available on this host: {error}"]), None
     description = [f"{known.setting}; {known.fault}", scenario.description if scenario else ""]
     entry = CatalogEntry(
         name=name,

@@ -16,6 +16,7 @@ from pathlib import Path
 import click
 
 from harness import host, renamed
+from harness.cli import help_text
 from harness.errors import AckedError, UsageError
 from harness.text import escape_invisible
 from harness.verdict import ExitCode, Verdict
@@ -41,14 +42,15 @@ class _LazyGroup(click.Group):
         if cmd_name not in self.commands:
             return None
         module = importlib.import_module(f"harness.cli.commands.{cmd_name}")
-        command: click.Command = module.command
-        return command
+        return help_text.install(module.command)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
         for title, names in _GROUPS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), _read_summary(name)) for name in names])
+        with formatter.section("Examples"):
+            formatter.write("  acked verify\n  acked verify --help\n")
 
 
 def _read_summary(command: str) -> str:

@@ -6,11 +6,14 @@ import, so it is loaded only for tables and terminal output.
 
 import contextlib
 import functools
+import os
 import re
 import sys
+import textwrap
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self, TextIO, cast
 
 import click
@@ -39,7 +42,12 @@ LOG_EVERY_S = 5.0
 _POLL_EVERY_S = 0.5
 
 _WIDTH = 200
-"""The line width when the output is not a terminal."""
+"""The width of a table when the output is not a terminal."""
+
+_TEXT_WIDTH = 80
+
+_UNBROKEN = re.compile(r"`[^`]{1,70}`| = |acked run \S+|--[a-z-]+ (?=\S)")
+"""Matches commands, options and settings, which are not wrapped at their spaces."""
 
 
 class Colored(NamedTuple):
@@ -63,6 +71,14 @@ class LiveView(NamedTuple):
 def say(line: str, *, err: bool = False) -> None:
     """Print one line."""
     click.echo(escape_invisible(line), err=err)
+
+
+def short_path(path: Path | str) -> Path:
+    """Return a path relative to the working directory, if it is inside that directory."""
+    path = Path(os.path.normpath(path))
+    with contextlib.suppress(ValueError, OSError):
+        return path.relative_to(Path.cwd())
+    return path
 
 
 def print_json(result: object) -> None:
@@ -127,6 +143,11 @@ class Display:
         """The maximum width of a line, in columns."""
         return self._console.width if self.is_terminal else _WIDTH
 
+    @property
+    def text_width(self) -> int:
+        """The width at which sentences are wrapped, in columns."""
+        return max(_TEXT_WIDTH // 2, min(self.width, _TEXT_WIDTH))
+
     def follow(self, view: Callable[[], LiveView]) -> None:
         """Show the progress that `view` returns until the `with` block ends."""
         if self._animated:
@@ -147,11 +168,22 @@ class Display:
         text = _text(line)
         if outcome := _OUTCOME.match(text.plain):
             text.stylize(_STYLES[outcome[1].lower()], *outcome.span(1))
+        end = 0
         for part in parts:
+            start, end = end, end + len(escape_invisible(part if isinstance(part, str) else part.text))
             if isinstance(part, Colored):
-                start = max(0, text.plain.find(part.text))
-                text.stylize(_STYLES[part.verdict], start, start + len(part.text) if parts[1:] else None)
+                text.stylize(_STYLES[part.verdict], start, end)
         self._console.print(text, soft_wrap=True)
+
+    def paragraph(self, label: str, text: str) -> None:
+        """Print wrapped text after a label. Later lines are indented by the width of the label."""
+        # Escaped text contains no NUL, so that character can stand for a space at which no line may end.
+        text = _UNBROKEN.sub(lambda found: found[0].replace(" ", "\0"), escape_invisible(text))
+        lines = textwrap.wrap(
+            text, self.text_width - len(label), break_long_words=False, break_on_hyphens=False
+        )
+        for number, line in enumerate(lines):
+            self.say(" " * len(label) if number else label, line.replace("\0", " "))
 
     def table(
         self, title: str, columns: Sequence[str], rows: Iterable[Iterable[str]], *, spare: Sequence[str] = ()
@@ -184,7 +216,16 @@ class Display:
         from rich.console import Console
 
         width = None if self.is_terminal else _WIDTH
-        return Console(file=self._stream, highlight=False, markup=False, emoji=False, width=width)
+        return Console(
+            file=self._stream,
+            color_system=None
+            if os.environ.get("NO_COLOR")
+            else "auto",  # rich alone would keep bold and dim text
+            highlight=False,
+            markup=False,
+            emoji=False,
+            width=width,
+        )
 
 
 def _log(view: Callable[[], LiveView], stop: threading.Event) -> None:

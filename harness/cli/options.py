@@ -29,6 +29,9 @@ SEED = click.IntRange(min=0)
 SECONDS = Finite(min=0, min_open=True)
 
 as_json = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on standard output.")
+verbose = click.option(
+    "-v", "--verbose", is_flag=True, help="Also print statistics and the details of each result."
+)
 results = click.option(
     "--results", type=DIRECTORY, default=Path("runs"), help="The directory in which runs are saved."
 )
@@ -49,15 +52,20 @@ config = click.option(
     "config_files",
     multiple=True,
     metavar="FILE",
-    help="Test this server configuration (repeatable).",
+    help="Test this server configuration file, such as postgresql.conf (repeatable).",
 )
-repeat = click.option("--repeat", type=COUNT, default=1, help="Number of runs, each with a new seed.")
+repeat = click.option(
+    "--repeat",
+    type=COUNT,
+    default=1,
+    help="Number of runs, each with a new seed. Stops at the first failure.",
+)
 fail_on = click.option(
     "--fail-on",
     type=click.Choice([level.value for level in FailOn]),
     default=FailOn.INCONCLUSIVE.value,
     callback=lambda _context, _option, value: FailOn(value),
-    help="The least severe outcome that gives a nonzero exit code.",
+    help="Exit with a nonzero code for this outcome and for all more severe ones.",
 )
 exit_codes = click.option(
     "--exit-codes",

@@ -1,7 +1,7 @@
 """Shows the progress of a single run or of a batch of runs.
 
-For a batch, one line is printed for each finished run. A terminal also shows the runs that are in progress. Those
-runs execute in other processes, so this module reads their state from the files that they write.
+Progress goes to standard error. A terminal shows the runs that are in progress. Those runs execute in other
+processes, so this module reads their state from the files that they write.
 """
 
 import contextlib
@@ -16,29 +16,38 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.batch import conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
-from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
+from harness.batch.suite import PlannedRun, Purpose
 from harness.cli.display import Colored, Display, LiveView
 from harness.history.record import run_directory, run_state
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.run_state import RunProgress
 from harness.history.record.summary import AGAIN, RunSummary
-from harness.report import overview, summary_text
+from harness.report import overview, summary_text, tables
 from harness.report.summary_text import latency
-from harness.text import clock, plural
+from harness.text import clock, duration, plural, share_of
 from harness.verdict import Verdict
+
+FEW_RUNS = 20
+"""Without a terminal, a batch of at most this many runs logs each run. A larger batch logs only its problems."""
+
+COUNT_EVERY_S = 30.0
+"""Without a terminal, the number of finished runs is logged at this interval."""
 
 
 class BatchProgress:
     """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown."""
 
     def __init__(
-        self, display: Display, directory: Path, record: BatchRecord, *, total: int | None, jobs: int
+        self, directory: Path, record: BatchRecord, *, total: int | None, jobs: int, verbose: bool
     ) -> None:
         self.directory, self.record = directory, record
-        self._display, self._total, self._jobs = display, total, jobs
+        self._display, self._total, self._jobs = Display(stderr=True), total, jobs
+        self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
+        self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
         self._running: dict[str, None] = {}
-        self._verdicts = Counter[Verdict]()
+        self._states = Counter[TestCaseState]()
         self._seconds: list[float] = []
         self._first_places: dict[str, str] = {}
 
@@ -58,38 +67,36 @@ class BatchProgress:
             self.note(line)
 
     def ended(self, planned: PlannedRun, entry: JournalEntry, spent_s: float) -> None:
-        """Print a line for a finished run. On a terminal, print nothing for a run whose files were discarded."""
+        """Count a finished run. Print a line for it if it had a problem and its files were kept."""
         self._running.pop(planned.name, None)
-        self._verdicts[entry.summary.verdict] += 1
+        state = state_of([entry], self.record.known)
+        self._states[state] += 1
         if self._total and not entry.summary.skipped:
             self._seconds.append(entry.seconds)
-        if (
-            entry.summary.directory
-            or planned.recording is RecordingPolicy.KEEP
-            or not self._display.is_terminal
-        ):
+        if self._every_run or (state in conclusion.UNSUCCESSFUL and entry.summary.directory):
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
-            state = state_of([entry], self.record.known)
             outcome = entry.summary.outcome if entry.expects_violation else state.outcome
-            line = (
-                f"{place} {_title(entry.summary)}: {outcome}{self._details(entry, place)}{self._time_left()}"
-            )
+            details = self._details(planned, entry, place)
+            line = f"{place} {_title(entry.summary)}: {outcome}{details}{self._time_left()}"
             self._display.say(Colored(line, state.verdict))
+        elif not self._display.is_terminal and spent_s >= self._counted_s + COUNT_EVERY_S:
+            self._counted_s = spent_s
+            self.note(self._count())
 
     def note(self, text: str) -> None:
         """Print a line."""
         self._display.say(text)
 
     def _done(self) -> int:
-        return self.record.runs + self._verdicts.total()
+        return self.record.runs + self._states.total()
 
-    def _details(self, entry: JournalEntry, place: str) -> str:
+    def _details(self, planned: PlannedRun, entry: JournalEntry, place: str) -> str:
         run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
-        failovers = plural(run.failovers, "failover")
-        statistics = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}, {failovers}"
+        failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
+        statistics = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
             statistics = ", ".join(
                 filter(None, (statistics, summary_text.stop(run), summary_text.left_out(run)))
@@ -103,20 +110,21 @@ class BatchProgress:
         )
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
-    def _view(self) -> LiveView:
+    def _count(self) -> str:
         spent_s, budget_s = time.monotonic() - self._origin_s, self.record.budget_s
-        verdicts = ", ".join(f"{count} {verdict}" for verdict, count in sorted(self._verdicts.copy().items()))
-        head = f"{plural(self._done(), 'run')} done after {duration(spent_s)}" + (
-            verdicts and f": {verdicts}"
-        )
-        head += f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()
+        done = share_of(self._done(), self._total, "run") if self._total else plural(self._done(), "run")
+        states = ", ".join(tables.describe_counts(self._states.copy()).values())
+        left = f"; at most {duration(budget_s - spent_s)} left" if budget_s else self._time_left()
+        return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
+
+    def _view(self) -> LiveView:
         directories = (
             self.directory / TEST_CASES / (name + again)
             for name in list(self._running)
             for again in ("", AGAIN)
         )
         return LiveView(
-            screen=[head, *(line for directory in directories for line in brief_status(directory))]
+            screen=[self._count(), *(line for directory in directories for line in brief_status(directory))]
         )
 
 
@@ -170,14 +178,6 @@ def brief_status(directory: Path) -> list[str]:
     return [first, *(f"  {each}" for each in rest)]
 
 
-def duration(seconds: float) -> str:
-    """Return a time such as "7 s", "3 min 20 s" or "2 h 5 min"."""
-    minutes, rest = divmod(max(0, math.ceil(seconds)), 60)
-    if minutes >= 60:
-        return f"{minutes // 60} h {minutes % 60} min"
-    return f"{minutes} min {rest} s" if minutes else f"{rest} s"
-
-
 def _in_short(name: str, now: RunProgress) -> Iterator[str]:
     yield _head(name, now)
     if now.acknowledged:
@@ -195,7 +195,7 @@ def _head(name: str, now: RunProgress) -> str:
 def _role(node: StatusSample, between: str) -> str:
     if node.role is None:
         return "does not answer"
-    words = ["without role" if node.role is Role.UNKNOWN else str(node.role)]
+    words = ["role unknown" if node.role is Role.UNKNOWN else str(node.role)]
     if node.role is Role.PRIMARY and node.epoch:
         words.append(f"epoch {node.epoch}")
     if node.role is Role.REPLICA or node.lag_s:

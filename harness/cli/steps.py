@@ -1,25 +1,36 @@
 """Helpers that several commands share: opening a results directory, catching signals, and reporting a result."""
 
+import re
 import sys
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
+from importlib import metadata
 from pathlib import Path
 
 import click
 
 from harness import files, plugins
 from harness.api.backend import Backend
-from harness.cli.display import print_result, say
+from harness.api.system import System
+from harness.cli.display import Colored, Display, print_json, say, short_path
 from harness.errors import AckedError, PluginError
 from harness.history.record import run_directory, summary
+from harness.history.record.batch_result import TestCaseState
 from harness.history.record.recording import Recording, check_command
 from harness.history.record.result import RunResult
+from harness.installation import acked_command
 from harness.masking import Mask
-from harness.report import summary_text
+from harness.report import summary_text, tables
 from harness.run import signals
 from harness.run.interrupts import Interrupts
-from harness.verdict import exit_code
+from harness.scenario import assembly
+from harness.text import duration
+from harness.verdict import Verdict, exit_code
+
+_WRAPPED = re.compile(r"(  [ >] +[\d.]+ s  |  Checks \(.*?\): |  (?=[A-Z]|n\d))(.+)")
+"""Splits a timed event or a sentence of a run's summary into its label and its text. Other lines quote errors and
+logs, and are not wrapped, so that they can be searched for."""
 
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
@@ -90,21 +101,60 @@ def with_traceback(error: PluginError, directory: Path) -> PluginError:
     return PluginError(f"{error}; the traceback is in {file}")
 
 
-def print_run(result: RunResult, run: Recording, *, as_json: bool) -> int:
-    """Print the result of one run and return the exit code."""
-    lines = list(summary_text.lines(result, short=sys.stdout.isatty()))
+def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool, repeat: str) -> int:
+    """Print the result of one run and return the exit code. `repeat` is the command that repeats the run."""
+    code = exit_code(result.verdict, interrupted=result.interrupted)
+    if as_json:
+        print_json(summary.summarize(result, directory=run.directory))
+        return code
+    display = Display(stderr=False)
+    display.paragraph("", header(summary_text.subject(result)))
+    display.say("")
+    for line in summary_text.lines(result, short=not verbose):
+        if found := _WRAPPED.fullmatch(line):
+            display.paragraph(*found.groups())
+        else:
+            display.say(line)
     unchecked = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
-        lines.append(f"  not checked; {check_hint(run)}")
-    lines.append(last_line(run.directory, "page"))
-    print_result(summary.summarize(result, directory=run.directory), lines, as_json=as_json)
-    return exit_code(result.verdict, interrupted=result.interrupted)
+        display.say(f"  not checked; {check_hint(run)}")
+    state = TestCaseState.of(result.verdict)
+    if result.skipped and result.verdict is Verdict.INCONCLUSIVE:
+        state = TestCaseState.SKIPPED if result.applies else TestCaseState.INAPPLICABLE
+    elif result.verdict is not Verdict.PASSED:
+        display.say(f"  repeat  {repeat}")
+    display.say("")
+    display.say(report_line(run.directory))
+    took = f" in {duration(sum(result.seconds.values()))}" if result.seconds else ""
+    display.say(Colored(tables.describe_counts({state: 1})[state] + took, result.verdict))
+    return code
 
 
-def last_line(directory: Path, label: str) -> str:
-    """Return the last line of a command's output, which names `report.html` if it exists, or else `directory`."""
+def header(subject: str) -> str:
+    """Return the first line of a command's output."""
+    return f"Acked {metadata.version('acked')}: {subject}"
+
+
+def system_title(system: str) -> str:
+    """Return the name of a system as a header shows it."""
+    return plugins.load_installed(System, system).title or Path(system).name
+
+
+def report_line(directory: Path) -> str:
+    """Return the line that names `report.html` if it exists, or else `directory`."""
     page = directory / "report.html"
-    return f"{label}: {page}" if page.is_file() else f"kept in {directory}"
+    return f"Report: {short_path(page)}" if page.is_file() else f"Results: {short_path(directory)}"
+
+
+def repeat_command(scenario: Path, backend: str, hosts: Sequence[str]) -> str:
+    """Return the command that runs a saved scenario. `hosts` has the options that selected the hosts, if known."""
+    remote = plugins.implements(plugins.load_installed(Backend, backend), Backend.on_hosts)
+    if remote or (hosts and assembly.runs_on_hosts(backend)):
+        hosts = (*(hosts or ("--nodes-file", "FILE")), "--backend", backend)
+    else:
+        hosts = ()
+    path = str(short_path(scenario))
+    return acked_command("run", f"./{path}" if path.startswith("-") else path, *hosts)
 
 
 def check_hint(run: Recording) -> str:

@@ -37,10 +37,9 @@ class CoverageGroup(Struct, frozen=True, kw_only=True):
 
 
 class FuzzResult(BatchResult, frozen=True, kw_only=True):
-    """The result of fuzzing. `first` is the first seed, and `verdicts` counts the seeds with each verdict."""
+    """The result of fuzzing. `first` is the first seed."""
 
     first: int
-    verdicts: Mapping[Verdict, int]
     acknowledged: int
     coverage: tuple[CoverageGroup, ...]
 
@@ -88,6 +87,7 @@ class Fuzzing:
             headline="; ".join((headline + (counts and f": {counts}"), *result.gaps[:1])),
             # Fuzzing keeps too little data to estimate the probability of write loss.
             confidence={},
+            verdicts=dict(verdicts),
             sections=(
                 Section("Seeds with an error", tuple(_reasons(batch.runs, Verdict.ERROR))),
                 Section("Inconclusive seeds", tuple(_reasons(batch.runs, Verdict.INCONCLUSIVE))),
@@ -103,7 +103,6 @@ class Fuzzing:
         return FuzzResult(
             **asdict(result),
             first=self._search.first,
-            verdicts=dict(verdicts),
             acknowledged=sum(run.summary.acknowledged for run in batch.runs),
             coverage=coverage,
         )

@@ -223,7 +223,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
             (after.open[test_case, key].since for test_case in finding.test_cases),
             key=after.nightly_runs.index,
         )
-        notes = [f"It has been open since the nightly run {since}."]
+        notes = [f"It was first seen in the nightly run {since}."]
         if entry:
             notes.append(f"It is listed as the known finding {entry.issue}: {entry.reason}")
         elif finding.lost:
@@ -330,7 +330,7 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
         test_case.last_ran for test_case in result.test_cases if test_case.state is TestCaseState.WAITING
     )
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))
-    yield Section("Test cases that wait for their turn", tuple(waiting))
+    yield Section("Test cases deferred to a later nightly run", tuple(waiting))
     missed = (
         test_case
         for test_case in result.test_cases

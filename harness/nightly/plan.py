@@ -323,7 +323,7 @@ def _test_cases(
     values = _table(entry, _ENTRY, validator)
     seeds = {**seeds, **_table(entry["seeds"], _SEEDS, validator)}
     if seeds == {"fixed_seeds": (), "new_seeds": 0}:
-        validator.reject(entry["seeds"], "leaves no seed to run; give a fixed seed, or allow new seeds")
+        validator.reject(entry["seeds"], "selects no seeds; give a fixed seed, or allow new seeds")
     configured = any("config" in node.keys for node in (entry, entry["set"], *entry["systems"].elements))
     has_mode = configured or "mode" in entry["set"].keys
     every_mode = [] if has_mode else [YamlNode(mode.value, entry.where) for mode in Mode]

@@ -23,12 +23,8 @@ from harness.history.record.summary import RunSummary, compared_backends, side_b
 from harness.report import overview, summary_text
 from harness.text import plural
 
-SCREEN_LINES = 20
-"""The maximum number of lines that `fit_to_screen` returns, summed over all sections."""
-
 ANSWER = "Which scenarios lose acknowledged writes"
-
-_SECTION_LINES = 5
+GAPS = "Why the result is incomplete"
 
 
 def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
@@ -42,24 +38,45 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     if not (config := result.configuration):
         yield from [Section(ANSWER, result.answer.sentences)] if result.answer and result.answer.modes else ()
         return
-    left_out = [f"Left out: {', '.join(config.left_out)}."] if config.left_out else []
-    yield Section("The configuration", (setup(config), *config.cluster, *left_out))
+    yield configuration(config)
     for each in config.explanations:
         lines = (f"{label:<7} {text}" for label, text in reasons(each))
         yield Section(
             f"{each.what[0].upper()}{each.what[1:]} ({each.fault_scenario}): {each.outcome}", tuple(lines)
         )
-    if snippet := config.snippet:
-        yield Section(f"The fix, in {directory / snippet.file}", tuple(snippet.text.strip().splitlines()))
+    yield from fix(result, directory)
     yield Section("Not tested", config.not_tested)
 
 
-def setup(config: ConfigAnswer) -> str:
-    """Describe the replication mode of a server configuration, and who performs its failovers."""
-    return (
-        f"Mode {config.mode}: an acknowledged write must be {config.guarantee}. "
-        f"Failover by {config.failover_by}."
+def configuration(config: ConfigAnswer) -> Section:
+    """Return the section that describes the cluster that Acked built from the user's files."""
+    unused = (
+        [f"The test servers did not use your values of {', '.join(config.left_out)}."]
+        if config.left_out
+        else []
     )
+    return Section("Tested configuration", (setup(config), *config.cluster, *unused))
+
+
+def fix(result: BatchResult, directory: Path) -> Iterator[Section]:
+    """Yield the section that quotes the file with the suggested fix, if there is one."""
+    if result.configuration and (snippet := result.configuration.snippet):
+        yield Section(f"Suggested fix: {directory / snippet.file}", tuple(snippet.text.strip().splitlines()))
+
+
+def setup(config: ConfigAnswer) -> str:
+    """Describe the guarantee of a server configuration, and who performs its failovers."""
+    if not config.failover_by:
+        return "An acknowledged write must be on the server's disk."
+    return (
+        f"The mode is {config.mode}, so an acknowledged write must be {config.guarantee}. "
+        f"Failovers are performed by {config.failover_by}."
+    )
+
+
+def warnings(result: BatchResult) -> Section:
+    """Return the warnings of the runs, except for those in `caveats`."""
+    return Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result))))
 
 
 def caveats(result: BatchResult) -> tuple[str, ...]:
@@ -73,9 +90,9 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
         for cause in (each for each in explanation.causes if each.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
             yield from [("log", cause.log)] if cause.log else ()
-        yield "change", change or "no setting prevents this"
+        yield "fix", change or "no setting prevents this"
     if not explanation.causes:
-        yield "why", "no known setting causes this; see the run's page for an explanation"
+        yield "fix", "Acked knows of no setting that causes this"
     elif any(cause.change for cause in explanation.causes):
         yield (
             ("tried", explanation.trial)
@@ -93,10 +110,10 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
             for each in result.findings
             if not _is_explained(each, result.configuration)
         ),
-        Section("Coverage gaps that prevent a pass", result.gaps),
-        Section("Test cases to look at", tuple(unchecked)),
+        Section(GAPS, result.gaps),
+        Section("Test cases that did not pass cleanly", tuple(unchecked)),
         *result.sections,
-        Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result)))),
+        warnings(result),
     ):
         if section.lines or section.rows:
             yield section
@@ -113,7 +130,7 @@ def tables(result: BatchResult) -> Iterator[Section]:
         yield Section("Side by side", columns=("test case", *backends), rows=tuple(rows))
     if comparison := result.comparison:
         rows = ((name, *map(str, values)) for name, values in comparison.rows.items())
-        yield Section("What each mode costs", columns=("", *comparison.modes), rows=tuple(rows))
+        yield Section("Comparison of modes", columns=("", *comparison.modes), rows=tuple(rows))
     if result.confidence:
         yield Section("Confidence", tuple(_confidence(result)))
 
@@ -137,21 +154,6 @@ def all_test_cases(result: BatchResult) -> Section:
     return Section("All test cases", columns=columns, rows=tuple(rows))
 
 
-def fit_to_screen(full: Iterable[Section]) -> Iterator[Section]:
-    """Shorten the sections to a total of `SCREEN_LINES` lines. Tables are omitted."""
-    wanted = [each for each in full if each.lines]
-    room = SCREEN_LINES
-    for number, section in enumerate(wanted):
-        if room < 3:
-            yield Section(f"The report has {plural(len(wanted) - number, 'more section')}.")
-            return
-        most, lines = min(_SECTION_LINES, room - 1), section.lines
-        if len(lines) > most:
-            lines = (*lines[: most - 1], f"… and {plural(len(lines) - most + 1, 'more line')} in the report")
-        room -= 1 + len(lines)
-        yield Section(section.title, lines)
-
-
 def size(shortest: Counterexample) -> str:
     """Return the size of a counterexample, like "1 fault and 3 operations"."""
     operations = "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
@@ -160,7 +162,7 @@ def size(shortest: Counterexample) -> str:
 
 def shrinking(shortest: Counterexample) -> str:
     """Describe the size of a minimized failing scenario, and how often it reproduced the finding."""
-    text = f"{'Shrunk to' if shortest.complete else 'The shortest so far has'} {size(shortest)}"
+    text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size(shortest)}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
 
@@ -260,10 +262,15 @@ def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
         )
 
 
+def unmeasured(probes: Sequence[ProbeAnswer]) -> Iterable[str]:
+    """Return each reason why a copy was not measured."""
+    copies = [each for probe in probes for each in probe.measurement.copies]
+    return dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
+
+
 def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Yield the limitations of the measurements, without duplicates."""
-    copies = [each for probe in probes for each in probe.measurement.copies]
-    yield from dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
+    yield from unmeasured(probes)
     yield from dict.fromkeys(f"{each.rstrip('.')}." for probe in probes for each in probe.measurement.caveats)
     yield from [_MORE] if any(each.measurement.exceeds for each in probes) else ()
     yield _LIMIT

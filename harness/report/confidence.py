@@ -32,7 +32,7 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
     counted = _each_seed_once(checked)
     writes, lost = sum(run.looked_for for run in counted), sum(run.lost or 0 for run in counted)
     failovers = sum(run.failovers for run in counted)
-    tally = f"{lost:,} of {writes:,} writes lost over {plural(failovers, 'failover')}"
+    tally = f"{lost:,} of {writes:,} writes lost" + f" over {plural(failovers, 'failover')}" * bool(failovers)
     lost_at_first = sum(run.first_try.lost or 0 for run in runs if run.first_try)
     clean = not lost and not lost_at_first and not any(run.verdict is Verdict.FAILED for run in runs)
     sentence, weaknesses = None, []
@@ -57,7 +57,7 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
         writes=writes,
         lost=lost,
         failovers=failovers,
-        tally=tally if counted else "No write counts as evidence",
+        tally=tally if counted else "No write was checked in a conclusive run",
         sentence=sentence,
         weaknesses=(*weaknesses, *_of_runs(runs), *_of_faults(runs), *_of_checks(runs)),
     )
@@ -116,7 +116,7 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
     for count, what in (
         (sum(bool(run.skipped) for run in runs), "had to be skipped"),
         (sum(not run.skipped and not _has_verdict(run) for run in runs), "could not be checked"),
-        (sum(run.flaky for run in runs), "passed only at the retry"),
+        (sum(run.flaky for run in runs), "passed only on retry"),
         (sum(is_simulator(run.backend) for run in runs), "used simulated machines"),
     ):
         if 0 < count < len(runs):
@@ -127,13 +127,13 @@ def _of_runs(runs: Sequence[RunSummary]) -> Iterator[str]:
         yield f"The final reads did not look for {unread:,} of the acknowledged writes."
     if 0 < (longest_s := max((run.clients_s for run in runs), default=0)) < SHORT_S:
         span = f"only {longest_s:.1f} s" if len(runs) == 1 else f"less than {SHORT_S:g} s in each run"
-        yield f"The clients worked for {span}. Defects that need more time or data stay hidden."
+        yield f"The clients worked for {span}. A bug that needs more time or data would not be found."
 
 
 def _of_faults(runs: Sequence[RunSummary]) -> Iterator[str]:
     for names, what in (
         ([name for run in runs for name in run.faults.skipped], "skipped"),
-        ([name for run in runs for name in run.faults.idle], "idle, with nothing to act on"),
+        ([name for run in runs for name in run.faults.idle], "without effect"),
         (
             [name for run in runs for name in run.faults.unproved],
             "not confirmed to have taken effect and healed",

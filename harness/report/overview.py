@@ -26,8 +26,8 @@ _WHAT_HAPPENED = {
     TestCaseState.NOT_RUN: "{was} not run",
     TestCaseState.SKIPPED: "{was} skipped",
     TestCaseState.KNOWN: "showed only known findings",
-    TestCaseState.FLAKY: "passed only at the retry (flaky)",
-    TestCaseState.WAITING: "must wait for {its} turn",
+    TestCaseState.FLAKY: "passed only on retry (flaky)",
+    TestCaseState.WAITING: "{was} deferred to a later nightly run",
     TestCaseState.INAPPLICABLE: "did not apply",
 }
 
@@ -47,7 +47,7 @@ def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> I
         test_cases, key=lambda test_case: (test_case.state.rank(), _only_unexpected(test_case))
     ):
         if (
-            how := "missed an expectation"
+            how := "failed an expectation"
             if _only_unexpected(test_case)
             else _WHAT_HAPPENED.get(test_case.state)
         ):
@@ -90,11 +90,18 @@ def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
 
 def inapplicable(result: BatchResult) -> Section:
     """Return the section that names every test case that does not apply, with its reason."""
-    names: dict[str, list[str]] = {}
-    for test_case in result.test_cases:
-        if test_case.state is TestCaseState.INAPPLICABLE:
-            names.setdefault(test_case.headline, []).append(test_case.name)
-    return Section("Does not apply", tuple(f"{', '.join(each)}: {why}" for why, each in names.items()))
+    found = {
+        each.name: each.headline for each in result.test_cases if each.state is TestCaseState.INAPPLICABLE
+    }
+    return Section("Not applicable", by_reason(found))
+
+
+def by_reason(reasons: Mapping[str, str]) -> tuple[str, ...]:
+    """Given a reason for each name, return a line such as "a, b: reason" for each distinct reason."""
+    return tuple(
+        f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
+        for why in dict.fromkeys(reasons.values())
+    )
 
 
 def waits(result: BatchResult) -> Section:
@@ -105,7 +112,7 @@ def waits(result: BatchResult) -> Section:
         for fact in run.preconditions
         if (fact.gave_up_s or fact.waited_s or 0) >= LONG_WAIT_S
     )
-    return Section("How long Acked waited", tuple(lines))
+    return Section("How long Acked waited for a blocked primary", tuple(lines))
 
 
 def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:

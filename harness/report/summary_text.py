@@ -20,39 +20,54 @@ MOST_OUTAGES = 10
 STATISTICS = ("acknowledged", "losses", "failovers", "RTO", "p50", "p99")
 
 
+def subject(result: RunResult) -> str:
+    """Return the name of a run, followed by what it tested."""
+    system = f"{result.system} {result.version}".strip()
+    parts = (
+        system,
+        f"mode {result.mode}",
+        result.backend and f"{result.backend} backend",
+        f"seed {result.seed}",
+    )
+    return f"{result.name} ({', '.join(filter(None, parts))})"
+
+
 def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     """Yield a run's summary: the verdict, its causes, the statistics, the checks and the confidence.
 
-    A `short` summary lists only the names of the checks, so that the verdict does not scroll off the screen.
+    A `short` summary only names the checks, and omits the confidence and the preconditions that were met.
     """
     # If an error ended the run before its first write, omit the statistics and the checks.
     checked = bool(result.checks) and bool(
         result.acknowledged + result.failed_operations + result.unknown or not result.error
     )
     yield from finding(result)
-    system = f"{result.system} {result.version}".rstrip() + ", " if result.system else ""
-    yield f"{result.name} ({system}mode {result.mode}, seed {result.seed})"
-    if server := result.server:
+    if (server := result.server) and not short:
         yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
     if result.error and result.error != result.headline:
         yield f"  error: {result.error}"
     if result.interrupted and result.checks:
         yield "  interrupted: the verdict covers only the recorded part"
     if checked:
+        yield ""
         writes = plural(result.acknowledged, "write")
         yield f"  {writes} acknowledged, {result.failed_operations} failed, {result.unknown} unknown"
-        yield f"  {losses(result)}, {plural(result.failovers, 'failover')}"
-        yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}; latency {latency(result.latency)}"
+        yield f"  {losses(result)}" + f", {plural(result.failovers, 'failover')}" * bool(result.failovers)
+        yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
+        yield f"  latency {latency(result.latency)}"
         if result.saturation:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
-        yield from (f"  {line}" for line in preconditions(result))
+        if not (short and all(each.met for each in result.preconditions)):
+            yield from (f"  {line}" for line in preconditions(result))
+        if missing := left_out(result):
+            yield f"  warning: {missing}"
         yield from (_checks_by_outcome if short else _check_lines)(result.checks)
-        if result.verdict is not Verdict.FAILED:
+        if result.verdict is not Verdict.FAILED and not short:
             estimate = confidence.from_runs([summarize(result, directory=None)])
             yield " ".join((f"  confidence     {estimate.sentence or estimate.tally}.", *estimate.weaknesses))
     yield from (f"  warning: {warning}" for warning in result.warnings)
-    yield from (f"  died: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
+    yield from (f"  crashed: {line}" for line in describe_unexpected_exits(result.unexpected_exits))
 
 
 def finding(result: RunResult) -> Iterator[str]:
@@ -76,14 +91,13 @@ def finding(result: RunResult) -> Iterator[str]:
             yield f"  With the same cause: {'; '.join(cause.consequences)}."
     for each in (each for check in result.checks for each in check.findings if each.verdict is Verdict.ERROR):
         yield from (f"    {line}" for line in each.lines)
-    yield ""
 
 
 def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
     width = max((len(check.checker) for check in checks), default=0)
     for check in checks:
         yield (
-            f"  {check.checker:<{width}}  {check.outcome:<12}  "
+            f"  {check.checker:<{width}}  {check.outcome:<14}  "
             f"{check.summary.removeprefix(f'{NOT_APPLICABLE}: ')}"
         )
 
@@ -91,13 +105,13 @@ def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
 def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
     for outcome in (*reversed(Verdict), NOT_APPLICABLE):
         if names := [check.checker for check in checks if check.outcome == outcome]:
-            yield f"  {outcome:<12}  {', '.join(names)}"
+            yield f"  Checks ({outcome}): {', '.join(names)}"
 
 
 def first_try(first: FirstAttempt) -> str:
     """Explain in one line why a run was retried."""
     host = f"The host was busy: {first.starved}" if first.starved else "Nothing shows that the host was busy"
-    return f"The first try ended as {first.verdict}: {brief(first.why).rstrip('.')}. {host}."
+    return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}. {host}."
 
 
 def saturation(run: RunResult | RunSummary) -> str:
@@ -123,7 +137,7 @@ def losses(result: RunResult | RunSummary) -> str:
         return text
     permitted, forbidden = result.permitted or 0, result.forbidden or 0
     unproved = result.lost - permitted - forbidden
-    more = f", {unproved} unproved" if unproved else ""
+    more = f", {unproved} inconclusive" if unproved else ""
     return f"{text} ({permitted} permitted, {forbidden} forbidden{more})"
 
 
@@ -135,13 +149,13 @@ def loss(run: RunSummary) -> str:
         return f"{run.lost:,} lost, permitted"
     if run.forbidden == run.lost:
         return f"{run.lost:,} lost, forbidden"
-    return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "unproved")
+    return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "inconclusive")
 
 
 def stop(run: RunSummary) -> str:
     """Describe the longest period in which writes stopped."""
     if not run.outages:
-        return "writes went on"
+        return "no outage"
     longest = max(run.outages, key=lambda outage: (not outage.ended, outage.seconds))
     return f"writes stopped for {'' if longest.ended else 'over '}{longest.seconds:.1f} s"
 
@@ -151,7 +165,7 @@ def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
     return (f"precondition {'met' if each.met else 'not met'}: {each.text}" for each in run.preconditions)
 
 
-def left_out(run: RunSummary) -> str:
+def left_out(run: RunResult | RunSummary) -> str:
     """Describe the planned faults and promotions that did not happen, or return "" if there are none."""
     faults = dict.fromkeys((*run.faults.skipped, *run.faults.idle))
     parts = [f"the planned fault '{fault}' did not happen" for fault in faults]

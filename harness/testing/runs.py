@@ -54,7 +54,9 @@ class FinishedRun(RunResult, frozen=True, kw_only=True):
     def assert_passed(self) -> None:
         """Raise AssertionError with the run's findings, unless the verdict is `passed`."""
         if self.verdict is not Verdict.PASSED:
-            raise AssertionError("\n".join(map(escape_invisible, summary_text.lines(self))))
+            raise AssertionError(
+                "\n".join(map(escape_invisible, (*summary_text.lines(self), summary_text.subject(self))))
+            )
 
     def __repr__(self) -> str:
         return f"<{self.verdict}: {escape_invisible(self.headline)}>"

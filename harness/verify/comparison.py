@@ -196,12 +196,12 @@ def _best_for(runs: _ModeRuns) -> MeasuredValue:
 
 
 _ROWS: Mapping[str, Callable[[_ModeRuns], MeasuredValue]] = {
-    "Copies at the acknowledgement": _copies,
+    "Copies when a write is acknowledged": _copies,
     "The primary is destroyed": lambda runs: _loss(runs, _PRIMARY_DESTROYED),
     "The primary is destroyed, and replicas lose power as well": lambda runs: _loss(runs, _POWER_TOO),
     "Latency at a round trip of 2 ms": lambda runs: _latency(runs, _NEAR),
     "Latency at a round trip of 20 ms": lambda runs: _latency(runs, _FAR),
     "At 20 ms, with a slow replica": lambda runs: _latency(runs, _SLOW),
-    "At 20 ms, with a dead replica": lambda runs: _latency(runs, _DEAD),
+    "At 20 ms, with a replica down": lambda runs: _latency(runs, _DEAD),
     "Best for": _best_for,
 }

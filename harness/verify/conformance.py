@@ -75,7 +75,7 @@ async def check_adapter(
     subject, blocked = SystemUnderTest(scenario, system, cluster), None
     for name, step, vital in _STEPS:
         if blocked:
-            yield StepResult(name, "not tried", f"{blocked} must work first")
+            yield StepResult(name, "not tried", f"not run, because the check {blocked} must work first")
             continue
         try:
             async with asyncio.timeout(scenario.ready_s + 4 * subject.recovery_s + 3 * ANSWER_S):
@@ -329,7 +329,7 @@ async def _fail_over(subject: SystemUnderTest) -> str:
     if contract.failover.kind is Failover.MANUAL and subject.primary != others[0]:
         raise AdapterError(f"{subject.primary} is the primary after the promotion of {others[0]}")
     await subject.eventually(subject.write)
-    return f"{subject.primary} is the primary now, and takes writes"
+    return f"{subject.primary} is now the primary, and accepts writes"
 
 
 async def _restart(subject: SystemUnderTest, node: str) -> None:

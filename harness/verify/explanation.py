@@ -23,9 +23,9 @@ from harness.masking import Mask
 from harness.report import overview, summary_text
 from harness.report.overview import EXPECTATIONS
 from harness.scenario import assembly, overrides, scenario_file
+from harness.scenario.builtin import fault_scenarios
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import ScenarioError
-from harness.text import plural
 from harness.verdict import Verdict
 from harness.verify.verify_run import VerifyRun
 
@@ -96,7 +96,7 @@ class Explainer:
             full_snippet=full_snippet,
             not_tested=(*(self._describe_untested(each, runs) for each in untested), *self._assumptions()),
             settings=self._config.answers,
-            left_out=tuple(self._config.left_out),
+            left_out=self._config.unused,
             cluster=self._deployment.cluster,
             warnings=self._deployment.warnings,
         )
@@ -175,6 +175,8 @@ class Explainer:
         )
 
     def _failover_by(self) -> str:
+        if self._cluster.nodes == 1:
+            return ""
         if self._contract.failover.kind is Failover.MANUAL:
             return "Acked, acting as an operator"
         return self._system.failover_by or "Acked, which watches the primary"
@@ -184,17 +186,16 @@ class Explainer:
         if any(run.fault in risk.fault_scenarios and _was_checked(run) for run in runs):
             text += " No run showed this problem."
         elif risk.fault_scenarios:
-            text += (
-                f" Acked checked none of the scenarios that can show this: {', '.join(risk.fault_scenarios)}."
-            )
-        text += f" Untried fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
-        return text + (f" To see it: acked run {risk.known_issue}" if risk.known_issue else "")
+            text += f" No scenario that tests this has a result: {', '.join(risk.fault_scenarios)}."
+        text += f" Untested fix: {self._describe_change(risk, self.fix(runs))}." if risk.fix else ""
+        return text + (f" To reproduce it: acked run {risk.known_issue}" if risk.known_issue else "")
 
     def _assumptions(self) -> Iterator[str]:
-        yield f"Acked assumed {plural(self._cluster.nodes, 'node')} (--nodes), all with the same configuration."
-        if self._cluster.nodes > 1 and (
-            self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by
-        ):
+        if self._cluster.nodes == 1:
+            yield "Acked ran a single server (--nodes 1), so it did not test the loss of that server's disk."
+            return
+        yield f"Acked assumed {self._cluster.nodes} nodes (--nodes), all with the same configuration."
+        if self._contract.failover.kind is Failover.MANUAL or not self._system.failover_by:
             yield (
                 "Acked detached all replicas and promoted the most advanced one. "
                 "Your failover procedure may differ."
@@ -237,7 +238,9 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
     if not after.applies and not after.lost:
         return f"with the fix, this scenario does not apply: {after.skipped}"
     if after.lost is None or (not after.lost and after.verdict is not Verdict.PASSED):
-        return f"no evidence that it helps, because that run ended as {after.outcome}: {overview.headline(after)}"
+        return (
+            f"no evidence that it helps, because the outcome was {after.outcome}: {overview.headline(after)}"
+        )
     p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
     if after.measurement and not after.lost:
         return f"the server {after.measurement.conclusion}; median latency {p50} (before: {was})"
@@ -253,7 +256,7 @@ def _log_lines(run: Path) -> Iterator[str]:
                 yield from (f"{path.parent.name}: {line.strip()}" for line in log)
 
 
-_WIDTH = 100
+_WIDTH = 76
 
 
 def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
@@ -265,15 +268,15 @@ def apply_fix(cluster: Scenario, fix: Fix) -> Scenario:
 def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
     """Yield each risk with the hidden risks that fixing it reveals. Its `fix` covers the hidden risks too.
 
-    If a fix is impossible, such as a synchronous replica in a one-node cluster, the risk's `fix` is empty.
+    If the fix would make the scenario invalid, the risk's `fix` is empty.
     """
-    risks = list(_system(cluster).risks())
+    risks = list(_applicable_risks(cluster))
     for risk in risks:
         hidden: list[Risk] = []
         try:
             while fix := merge((risk, *hidden)):
                 known = {(each.setting, each.effect) for each in (*risks, *hidden)}
-                left = _system(apply_fix(cluster, fix)).risks()
+                left = _applicable_risks(apply_fix(cluster, fix))
                 if not (new := [each for each in left if (each.setting, each.effect) not in known]):
                     break
                 hidden += new
@@ -282,6 +285,17 @@ def find_risks(cluster: Scenario) -> Iterator[tuple[Risk, list[Risk]]]:
             yield replace(risk, effect=effect, fix={}), []
         else:
             yield replace(risk, fix=fix), hidden
+
+
+def _applicable_risks(cluster: Scenario) -> Iterator[Risk]:
+    """Yield the adapter's risks. For a single node, omit the risks and the scenarios that need replicas."""
+    several = {name for name, each in fault_scenarios.of_system(cluster.system).items() if each.nodes > 1}
+    for risk in _system(cluster).risks():
+        possible = tuple(name for name in risk.fault_scenarios if name not in several)
+        if cluster.nodes > 1:
+            yield risk
+        elif not risk.replicas and (possible or not risk.fault_scenarios):
+            yield replace(risk, fault_scenarios=possible)
 
 
 def merge(risks: Iterable[Risk]) -> Fix:

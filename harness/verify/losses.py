@@ -116,16 +116,16 @@ def _describe_wait(tried: PreconditionResult) -> str:
         return f"gave up waiting after {tried.gave_up_s:.1f} s"
     if tried.stepped_down_s is not None:
         return f"stepped down after {tried.stepped_down_s:.1f} s"
-    return f"had not given up waiting after {tried.waited_s:.1f} s"
+    return f"was still blocking writes after {tried.waited_s:.1f} s"
 
 
 def _probed(test_cases: Sequence[TestCaseResult]) -> Iterator[str]:
     found = measurements(test_cases)
     measured = [copy.measured is not None for each in found for copy in each.copies]
     if any(each.broken for each in found):
-        yield "an acknowledgement waits for less than is guaranteed"
+        yield "writes are acknowledged with fewer copies than guaranteed"
     elif any(measured):
-        yield "the probe refuted no guarantee" + ("" if all(measured) else ", but did not measure every copy")
+        yield "the probe found no violation" + ("" if all(measured) else ", but did not measure every copy")
     elif found:
         yield "the probe measured nothing"
 

@@ -18,10 +18,11 @@ from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
-from harness.history.record.batch_result import BatchResult, Section
+from harness.history.record.batch_result import BatchResult, Section, TestCaseResult
 from harness.history.record.result import RunResult
 from harness.history.record.run_directory import RESULTS_FILE
 from harness.history.record.summary import RunSummary
+from harness.report import overview
 from harness.scenario import assembly, scenario_file
 from harness.scenario.builtin import fault_scenarios, matrix, timeouts
 from harness.scenario.builtin.matrix import MatrixColumn, Plan
@@ -35,7 +36,7 @@ from harness.verify.explanation import Explainer
 from harness.verify.losses import count_losses, headline, losses_by_mode, probes
 from harness.verify.verify_run import VerifyRun
 
-_SIMULATED = "only simulated machines ran (`acked doctor` says what real processes need)"
+_SIMULATED = "all runs used simulated machines, not real processes"
 
 
 class VerifyResult(BatchResult, frozen=True, kw_only=True):
@@ -64,6 +65,7 @@ class Verification(ListedRuns[VerifyRun]):
         self._rejections: list[ScenarioError] = []
         self._not_applicable: dict[str, str] = {}
         self._notes: dict[str, None] = {}
+        self._timeout_notes: dict[str, None] = {}
         test_cases = [
             test_case for mode in plan.modes or Mode if columns for test_case in self._row(mode, columns)
         ]
@@ -108,22 +110,28 @@ class Verification(ListedRuns[VerifyRun]):
         plan, made = self._plan, {run.summary.name: run.summary for run in batch.runs}
         done = [(each, made[each.name]) for each in self.runs if each.name in made]
         only_probes = all(each.fault == PROBE for each in self.runs)
-        without = {} if only_probes or _preconditions_suffice(plan) else _without_failover(done, self.runs)
+        alone = all(each.scenario.nodes == 1 for each in self.runs)
+        without = (
+            {} if only_probes or alone or _preconditions_suffice(plan) else _without_failover(done, self.runs)
+        )
         trials = [
             run for name, run in self._ended.items() if name.startswith(explanation.FIX) and self._trials
         ]
-        lines = tuple(f"{mode}: no failover counted; {why}" for mode, why in without.items())
+        lines = tuple(f"{mode}: no failover was tested; {why}" for mode, why in without.items())
         result = super().conclude(batch)
-        is_gap = plan.expect_no_loss and plan.nodes > 1
         named = {
             each.test_case: each.fault
             for each in self._tests
             if each.fault in fault_scenarios.of_system(plan.system)
         }
-        if gaps := (*conclusion.gaps_if_nothing_tested(named, result.test_cases), *(lines if is_gap else ())):
+        if gaps := (
+            *conclusion.gaps_if_nothing_tested(named, result.test_cases),
+            *(lines if plan.expect_no_loss else ()),
+        ):
             result = conclusion.conclude_batch(batch, result.test_cases, gaps=gaps)
         result = replace(
             result,
+            test_cases=tuple(map(self._with_position, result.test_cases)),
             headline="; ".join((*count_losses(self._tests, result.test_cases), *result.gaps[:1])),
             about=f"{result.about}, seed {plan.seed}"
             + ", every loss counts as a violation" * plan.expect_no_loss,
@@ -133,11 +141,10 @@ class Verification(ListedRuns[VerifyRun]):
             else comparison.compare_modes(list(_recorded(done, batch.directory)), plan.backends[0]),
             answer=losses_by_mode(self.runs, result.test_cases),
             sections=(
-                Section("Modes without a failover", () if is_gap else lines),
-                Section("What Acked chose", tuple(self._notes)),
-                Section(
-                    "Not applicable", tuple(f"{name}: {why}" for name, why in self._not_applicable.items())
-                ),
+                Section("Modes without a failover", () if plan.expect_no_loss else lines),
+                Section("Timeouts", tuple(self._timeout_notes)),
+                Section("How the scenarios were run", tuple(self._notes), detail=True),
+                Section("Not applicable to this cluster", self._describe_omitted(alone=alone)),
             ),
         )
         if self._explainer and (losses := result.answer):
@@ -158,6 +165,21 @@ class Verification(ListedRuns[VerifyRun]):
             expect_no_loss=plan.expect_no_loss,
             failovers=sum(run.failovers for _, run in done),
             without_failover=without,
+        )
+
+    def _describe_omitted(self, *, alone: bool) -> tuple[str, ...]:
+        if alone and self._plan.by_default and (count := len(self._not_applicable)):
+            return (f"Acked left out {count} scenarios that need more than one node.",)
+        return overview.by_reason(self._not_applicable)
+
+    def _with_position(self, test_case: TestCaseResult) -> TestCaseResult:
+        run = next((each for each in self._tests if each.test_case == test_case.name and each.fault), None)
+        if run is None:
+            return test_case
+        return replace(
+            test_case,
+            row=f"{run.fault} ({run.variant})" if run.variant else run.fault,
+            column=run.scenario.mode + f" on {run.scenario.backend}" * (len(self._plan.backends) > 1),
         )
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
@@ -187,7 +209,10 @@ class Verification(ListedRuns[VerifyRun]):
         )
         row = self._apply_changes(VerifyRun(name=mode, test_case=mode, scenario=blank))
         if row.skipped and not plan.modes and _is_refused(blank):
-            self._not_applicable[mode] = "; ".join(each.message for each in self._rejections[-1].problems)
+            if plan.nodes > 1:  # It is obvious that a single node has no replication modes.
+                why_not = "; ".join(each.message for each in self._rejections[-1].problems)
+                # Without the mode's name, all modes that the system lacks share one line of the report.
+                self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
             return
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
@@ -205,12 +230,14 @@ class Verification(ListedRuns[VerifyRun]):
                     test_case, scenario=scenario, known_bad_for=matrix.known_bad_scenario(scenario, column)
                 )
                 self._notes |= dict.fromkeys(matrix.notes(cluster, column))
+                if not column.variant and column.name != PROBE:
+                    self._timeout_notes |= dict.fromkeys(timeouts.describe(cluster))
 
     def _with_longer_timeouts(self, cluster: Scenario) -> Scenario:
         longer = (
             timeouts.to_lengthen(cluster, self._plan.least_timeout_s) if self._plan.least_timeout_s else ()
         )
-        self._notes |= dict.fromkeys(
+        self._timeout_notes |= dict.fromkeys(
             f"{timeout.name} is {timeout.seconds:g} s. Acked used {to_s:g} s, because these machines are slow."
             for timeout, to_s in longer
         )
@@ -302,7 +329,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
         if fault_scenario.failover
     ]
     if tried := [run.name for run in runs if run.fault in losing]:
-        return f"no node took over: see {', '.join(tried)}"
+        return f"no replica became the primary in {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
         return "no test case that removes the primary was checked"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))

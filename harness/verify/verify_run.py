@@ -27,4 +27,4 @@ class VerifyRun(PlannedRun, frozen=True, kw_only=True):
 
     def announce(self) -> str:
         """Return a line to print when the run starts. Only runs that test a corrected configuration have one."""
-        return f"trying the fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""
+        return f"testing the suggested fix in {self.fault}" if self.purpose is Purpose.AUXILIARY else ""

@@ -137,6 +137,8 @@ class Dialect(Struct, frozen=True, kw_only=True):
     """The options that the adapter sets for each node. A scenario's `parameters` cannot override them."""
     rules: Mapping[str, Rule]
     """The rules that reject a file or cause a warning. The first rule that matches a line applies."""
+    followed: tuple[str, ...] = ()
+    """The options that are not copied, but that the adapter turns on or off as the user's files say."""
     persisted: str = ""
     """The name of the file in which the server stores changes made at run time. It overrides all other files."""
     booleans: tuple[str, str] = ("off", "on")
@@ -169,9 +171,18 @@ class Dialect(Struct, frozen=True, kw_only=True):
             taken=tuple(taken),
             left_out={line.name: line.origin for line in others},
             loose=tuple(line.name for line in others if line.loose),
+            followed=tuple(
+                name for name, line in {each.name: each for each in others}.items() if self._follows(line)
+            ),
             from_host=tuple(from_host),
             watched=tuple(self._filter_watched(line for line in lines if isinstance(line, ConfigLine))),
         )
+
+    def _follows(self, line: ConfigLine) -> bool:
+        """Return whether the test servers behave as an omitted line says."""
+        own, value = self.needed.get(line.name), self.booleans[1] if line.value is None else line.value
+        spellings = () if own is None else (each for each in (re.escape(own), ON, OFF) if _matches(each, own))
+        return line.name in self.followed or any(_matches(each, value) for each in spellings)
 
     def _filter_watched(self, lines: Iterable[ConfigLine]) -> Iterator[ConfigLine]:
         """Yield the lines that rules examine. To hide secrets, replace each value with its rule's name."""
@@ -345,7 +356,7 @@ def parameters_of(fix: Fix) -> dict[str, object]:
 def roles(nodes: Sequence[str], replica: str = "replica") -> str:
     """Describe the initial roles of the nodes. `replica` is the server's term for a replica, such as "standby"."""
     if len(nodes) == 1:
-        return f"Cluster: {nodes[0]} alone, without a {replica}."
+        return f"Cluster: the single server {nodes[0]}."
     return (
         f"Cluster: the primary {nodes[0]}, and the {replica}{'s' * (len(nodes) > 2)} {', '.join(nodes[1:])}."
     )

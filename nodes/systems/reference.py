@@ -250,6 +250,7 @@ class ReferenceSystem(System):
     """The reference store as a `System`. With `failover: witness`, the last node is the witness."""
 
     name = "reference"
+    title = "reference store"
     switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
     examples = Path(__file__).with_name("examples")

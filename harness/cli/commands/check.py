@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis import log_patterns, run_analysis
 from harness.api.checker import Limits
-from harness.cli import options, steps
-from harness.cli.display import print_result
+from harness.cli import batch_output, options, steps
+from harness.cli.display import Display, print_json
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
@@ -51,6 +51,7 @@ _READ_ONLY = "the reports were not rewritten, because the directory is read-only
 @options.trust
 @options.exit_codes
 @options.as_json
+@options.verbose
 def command(
     *,
     path: Path,
@@ -59,6 +60,7 @@ def command(
     log_pattern: tuple[str, ...],
     trust: bool,
     as_json: bool,
+    verbose: bool,
 ) -> int:
     patterns = log_patterns.compile_patterns(log_pattern)
     run = steps.open_run(path, trust=trust)
@@ -68,7 +70,7 @@ def command(
                 f"{path}: --time-limit, --memory-limit and --log-pattern apply only to a run; "
                 f"the runs of this batch are in {run.directory / TEST_CASES}"
             )
-        return _check_batch(run.directory, as_json=as_json)
+        return _check_batch(run.directory, as_json=as_json, verbose=verbose)
     if (run.directory / PROGRESS_FILE).is_file():
         raise UsageError(
             f"{path}: this batch has not finished. If it was killed, run the same command again. "
@@ -93,21 +95,26 @@ def command(
         result = replace(
             result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
         )
-    return steps.print_run(result, run, as_json=as_json)
+    # Name the directory instead of its scenario file, so that `acked run` also treats it as untrusted.
+    repeat = steps.repeat_command(run.directory, result.backend, ()) + " --trust" * trust
+    return steps.print_run(result, run, as_json=as_json, verbose=verbose, repeat=repeat)
 
 
-def _check_batch(directory: Path, *, as_json: bool) -> int:
+def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
     result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
     problem: str | None = _READ_ONLY
     if os.access(directory, os.W_OK) and (
         problem := _rewrite(directory, partial(batch_report.write, directory))
     ):
         result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
-    lines = [f"{result.verdict.upper()}: {result.headline}", f"  {result.about}"]
     if problem:
-        result = replace(result, warnings=(*result.warnings, problem))
-        lines.append(f"  warning: {problem}")
-    print_result(result, [*lines, steps.last_line(directory, "report")], as_json=as_json)
+        result = replace(result, warnings=(problem, *result.warnings))
+    if as_json:
+        print_json(result)
+    else:
+        display = Display(stderr=False)
+        display.say(steps.header(f"the recorded result of `acked {result.command}`"))
+        batch_output.show(replace(result, directory=str(directory)), display, verbose=verbose)
     return exit_code(result.verdict, interrupted=result.interrupted)
 
 

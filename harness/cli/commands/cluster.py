@@ -33,7 +33,7 @@ def clean(*, name: str, hosts: batch_options.HostOptions | None, as_json: bool) 
     if plugins.implements(backend, Backend.on_hosts):
         backend = backend.on_hosts(hosts.hosts)
     if not plugins.implements(backend, Backend.clean_up):
-        raise UsageError(f"the backend {name} leaves nothing on hosts")
+        raise UsageError(f"the backend {name} does not use remote hosts, so there is nothing to clean up")
     errors = asyncio.run(backend.clean_up())
     result = {"hosts": [{"host": host, "error": error} for host, error in errors.items()]}
     print_result(result, (error or f"{host}: clean" for host, error in errors.items()), as_json=as_json)

@@ -10,7 +10,7 @@ import click
 
 from harness.api.planning import BUG
 from harness.batch import availability
-from harness.cli import batch_options, batches, options
+from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.fuzz.search import Fuzzing
@@ -56,9 +56,9 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) 
     if seeds is None and batch.budget_s is None:
         seeds = DEFAULT_SEEDS if assembly.is_simulator(fuzz_target.backend) else REAL_SEEDS
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
-    outline = [f"  {fuzz_target.system}{bug} on {fuzz_target.backend} machines"]
+    subject = f"fuzzing {steps.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
     modes = tuple(dict.fromkeys(what["modes"]))
     chosen = SuiteDefaults(
-        "fuzz", first, (fuzz_target, first, modes), runs=seeds, shrink=True, outline=outline
+        "fuzz", first, (fuzz_target, first, modes), runs=seeds, shrink=True, subject=subject
     )
     return batches.execute(Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes), batch, chosen)

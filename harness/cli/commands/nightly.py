@@ -20,7 +20,7 @@ from harness.batch.runner import RunnerSettings
 from harness.batch.workers import DaskWorkers
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
-from harness.cli.display import Display, print_result, say
+from harness.cli.display import Display, print_result, say, short_path
 from harness.cli.progress import BatchProgress
 from harness.errors import DirectoryError, NodeError, UsageError
 from harness.files import hold
@@ -35,7 +35,7 @@ from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
 from harness.scenario.yaml_document import InvalidValue, YamlNode
-from harness.text import clock, plural
+from harness.text import duration, plural
 from harness.verdict import ExitCode, Verdict
 
 
@@ -94,9 +94,7 @@ def command(*, batch: BatchOptions, path: Path, name: str | None, only_list: boo
             failure = _write_history(root, plan, link_runs=True)
     if failure:
         result = batches.with_failure(result, failure)
-    batches.show(result, display, batch)
-    if not failure:
-        display.say(f"history: {root / history_page.FILE}")
+    batches.show(result, batch, () if failure else [f"History: {short_path(root / history_page.FILE)}"])
     return batches.exit_code_of(result, batch)
 
 
@@ -141,6 +139,8 @@ def _run(
     display: Display,
 ) -> BatchResult:
     hold(directory)
+    size = f"{plural(len(plan.test_cases), 'test case')}, budget {duration(plan.budget_s)}"
+    display.say(steps.header(f"nightly run {directory.name}, {size}"))
     earlier, pruner = _recall(directory, plan, display)
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
@@ -149,11 +149,8 @@ def _run(
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)
         jobs = batch.jobs or (remote.count if remote else plan.jobs)
-        verb, left = "resumes" if record.starts > 1 else "begins", clock(plan.budget_s - record.spent_s)
-        display.say(
-            f"Nightly run {directory.name} {verb}: {plural(len(plan.test_cases), 'test case')}, "
-            f"{jobs} at a time, {left} left"
-        )
+        if record.starts > 1:
+            display.say(f"This nightly run resumes with {duration(plan.budget_s - record.spent_s)} left.")
         for test_case in (each for each in plan.test_cases if each.least_s >= plan.budget_s):
             display.say(
                 f"{test_case.name} cannot run: it needs {test_case.least_s:g} s, and the budget is too small"
@@ -161,7 +158,7 @@ def _run(
         settings = RunnerSettings(
             jobs=jobs, shrink=plan.shrink, shrunk=suite.shrunk_findings(), pruner=pruner
         )
-        progress = BatchProgress(display, directory, record, total=None, jobs=jobs)
+        progress = BatchProgress(directory, record, total=None, jobs=jobs, verbose=batch.verbose)
         nightly_run = batches.work(suite, progress, settings, batch, remote)
     return batches.save(suite.conclude(nightly_run))
 

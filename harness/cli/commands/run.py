@@ -87,7 +87,7 @@ def command(
     if len(sources) == repeat == times == 1 and not needs_batch:
         return _run_here(sources[0], built[0], changes, batch, directory=directory, steered=steered)
     if repeat > 1 and times > 1:
-        raise UsageError("--repeat changes the seed, and --times keeps it: choose one")
+        raise UsageError("--repeat (new seeds) and --times (the same seed) cannot be combined; choose one")
     if directory and batch.resume:
         raise UsageError("--resume names the directory, so leave out --directory")
     scenarios = [scenario for scenario, *_ in built]
@@ -175,7 +175,8 @@ def _run_here(
         result = replace(
             result, verdict=merge((result.verdict, Verdict.ERROR)), error=result.error or failure
         )
-    return steps.print_run(result, run, as_json=as_json)
+    repeat = steps.repeat_command(directory / "scenario.yaml", scenario.backend, batch.host_arguments)
+    return steps.print_run(result, run, as_json=as_json, verbose=batch.verbose, repeat=repeat)
 
 
 def _scenario_path(path: Path) -> Path:
@@ -188,7 +189,7 @@ def _scenario_path(path: Path) -> Path:
     if path.name not in built_in:
         guess = suggest(path.name, built_in) or ";"
         raise UsageError(
-            f"no file or scenario is called {path.name!r}{guess} `acked list scenarios` lists all"
+            f"no file or scenario is called {path.name!r}{guess} `acked list scenarios` lists all scenarios"
         )
     if not built_in[path.name].exists():
         raise UsageError(

@@ -62,10 +62,7 @@ def new(*, name: str) -> None:
 @click.option("--third-party", is_flag=True, help="Use a third-party wheel if conda-forge lacks the release.")
 @click.option("--sha256", metavar="HASH", help="Use the third-party wheel that has this hash.")
 def install(*, system: str, version: str, third_party: bool, sha256: str | None) -> None:
-    """Fetch an exact release of a server, from conda-forge.
-
-    Example: acked system install valkey 9.1.0
-    """
+    """Fetch an exact release of a server, from conda-forge."""
     say(plugins.import_builtin("install")(system, version, third_party=third_party, sha256=sha256))
 
 

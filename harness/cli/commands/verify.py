@@ -1,6 +1,6 @@
 """Test each replication mode in each built-in fault scenario, and report lost acknowledged writes.
 
-Each run is one test case in the report. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
+A test case is one scenario in one mode. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
 compare several backends side by side. The default backend is local, or ssh if you specify hosts.
 """
 

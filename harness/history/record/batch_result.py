@@ -67,6 +67,10 @@ class TestCaseResult(Struct, frozen=True, kw_only=True):
     name: str
     group: str = ""
     """The test case's class name in JUnit reports."""
+    row: str = ""
+    """In the matrix of `acked verify`: the fault scenario or fault. Empty for all other test cases."""
+    column: str = ""
+    """In the matrix of `acked verify`: the mode, followed by the backend if there are several."""
     state: TestCaseState
     headline: str
     why: str = ""
@@ -122,6 +126,8 @@ class Section(Struct, frozen=True):
     lines: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
     rows: tuple[tuple[str, ...], ...] = ()
+    detail: bool = False
+    """Whether the terminal shows the section only with `--verbose`. That is always the case for a table."""
 
 
 class LossesByMode(Struct, frozen=True, kw_only=True):
@@ -197,6 +203,7 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     mode: str
     guarantee: str
     failover_by: str
+    """Who promotes a replica. Empty for a single node."""
     explanations: tuple[Explanation, ...]
     """Scenarios that lost writes come first, then those that stored too few copies, then all others."""
     snippet: Snippet | None
@@ -206,7 +213,7 @@ class ConfigAnswer(Struct, frozen=True, kw_only=True):
     not_tested: tuple[str, ...]
     settings: tuple[ServerSetting, ...]
     left_out: tuple[str, ...]
-    """The options in the user's files that were not passed to any server."""
+    """The options in the user's files whose values the test servers did not use."""
     cluster: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     """Warnings about settings that may make the user's deployment less safe than the test cluster."""
@@ -226,6 +233,8 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     seconds: float
     test_cases: tuple[TestCaseResult, ...]
     findings: tuple[BatchFinding, ...]
+    verdicts: Mapping[Verdict, int] = {}
+    """For `acked fuzz`: the number of seeds with each verdict."""
     gaps: tuple[str, ...]
     """The reasons why the batch is incomplete, such as an interruption. A batch with a gap cannot pass."""
     damaged: bool

@@ -298,21 +298,25 @@ def _disk_fills(timing: ScenarioTiming) -> Iterator[FaultStep]:
 FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     PROBE: FaultScenario(
         group=Group.NONE,
-        what="flushes are stalled and replicas are isolated, each for a moment",
+        what="each copy of a write is briefly delayed while clients keep writing",
         asks="what does an acknowledgement wait for?",
         steps=lambda timing: probe.steps(timing.contract, timing.shortest_timeout_s),
         operation_timeout_s=probe.TIMEOUT_S,
     ),
     NONE: FaultScenario(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
     "primary-restarts": FaultScenario(
-        what="the primary is killed, and restarts", asks="is its log replayed?", steps=_primary_restarts
+        what="the primary is killed, and restarts",
+        asks="does it recover every acknowledged write from its log?",
+        steps=_primary_restarts,
     ),
     "all-lose-power": FaultScenario(
-        what="all nodes lose power at once", asks="was anything flushed?", steps=_all_lose_power
+        what="all nodes lose power at once",
+        asks="was every acknowledged write flushed to disk?",
+        steps=_all_lose_power,
     ),
     "primary-destroyed": FaultScenario(
         what="the primary is destroyed before it has replicated its latest writes",
-        asks="was there another copy?",
+        asks="did a replica have every acknowledged write?",
         steps=_primary_destroyed,
         nodes=2,
         failover=True,
@@ -320,7 +324,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     "primary-isolated": FaultScenario(
         group=Group.NETWORK,
         what="the primary is isolated for longer than its timeouts, then destroyed",
-        asks="does it acknowledge writes on its own?",
+        asks="does the primary stop waiting for its replicas?",
         steps=_primary_isolated,
         nodes=2,
         failover=True,
@@ -328,7 +332,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     "replicas-down": FaultScenario(
         what="all replicas are down for longer than the primary's timeouts, then the primary is destroyed and "
         "the replicas return",
-        asks="does the primary acknowledge writes on its own after its connections close?",
+        asks="does the primary stop waiting for replicas that have disconnected?",
         steps=_replicas_down,
         nodes=2,
         failover=True,
@@ -344,7 +348,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     "flush-pending": FaultScenario(
         group=Group.DISKS,
-        what="the replicas that writes do not wait for are isolated, the others lose power during a flush, "
+        what="the replicas that have the latest writes lose power during a flush, "
         "the primary is destroyed, and the replicas return",
         asks="were the replicas' copies on disk, and do they survive a restart?",
         steps=_flush_pending,
@@ -373,7 +377,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     "flush-fails": FaultScenario(
         group=Group.DISKS,
         what="a flush fails on the primary, then its power is cut",
-        asks="is the flush error ignored?",
+        asks="is a write acknowledged although its flush failed?",
         steps=_flush_fails,
     ),
     "disk-fills": FaultScenario(

@@ -179,14 +179,14 @@ MAINTENANCE: Mapping[str, FaultScenario] = {
     ),
     "rolling-restart": FaultScenario(
         group=Group.MAINTENANCE,
-        what="each node stops cleanly and returns, the primary last",
+        what="the nodes are restarted cleanly one at a time, ending with the primary",
         asks="does a shutdown acknowledge pending writes too early, or drop writes?",
         steps=_rolling_restart,
     ),
     "replicas-stopped": FaultScenario(
         group=Group.MAINTENANCE,
         what="the replicas stop cleanly one by one, the primary is destroyed, and the replicas return",
-        asks="does the quorum shrink to one?",
+        asks="does the primary end up acknowledging writes without any replica?",
         steps=_replicas_stopped,
         nodes=2,
         failover=True,
@@ -204,7 +204,7 @@ MAINTENANCE: Mapping[str, FaultScenario] = {
     "replica-rebuilt": FaultScenario(
         group=Group.MAINTENANCE,
         what="a replica is wiped, and the primary crashes during the rebuild and returns with its disk",
-        asks="is an incomplete copy promoted?",
+        asks="is the incomplete replica promoted?",
         steps=_replica_rebuilt,
         nodes=2,
         failover=True,

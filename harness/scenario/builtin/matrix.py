@@ -133,7 +133,9 @@ def select_scenarios(plan: Plan, names: Sequence[str]) -> Plan:
         if any(path.stem == name for path, _ in known_issues.catalogue()):
             raise UsageError(f"--scenario {name}: that is a known issue; run it with `acked run {name}`")
         guess = suggest(name, (*offered, *examples)) or ";"
-        raise UsageError(f"--scenario {name}: unknown scenario{guess} `acked list scenarios` lists all")
+        raise UsageError(
+            f"--scenario {name}: unknown scenario{guess} `acked list scenarios` lists all scenarios"
+        )
     return replace(
         plan,
         fault_scenarios=tuple(dict.fromkeys(name for name in names if name in offered)),
@@ -257,14 +259,16 @@ def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     if column.name == probe.PROBE:
         yield from probe.notes(cluster)
         return
-    yield from timeouts.describe(cluster)
     fault_scenario = fault_scenarios.of_system(cluster.system)[column.name]
     if fault_scenario.switchover:
         yield f"The switchover was done by {assembly.system(cluster).switchover_by}."
     if small := {**_small_files(cluster, fault_scenario), **_large_writes(cluster, fault_scenario)}:
         named = ", ".join(f"{name} = {value}" for name, value in small.items())
         yield f"{column.name} ran with {named}, so that the system soon needs more disk space."
-    if assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL:
+    if (
+        fault_scenario.failover
+        and assembly.contract(assembly.system(cluster)).failover.kind is Failover.MANUAL
+    ):
         yield (
             "This system has no automatic failover, so Acked promotes the most advanced replica. "
             "If the old primary is still running, Acked lets clients attempt writes on it before stopping it."

@@ -33,7 +33,7 @@ TOOK_EFFECT = (Precondition(PreconditionKind.TOOK_EFFECT),)
 class Group(enum.StrEnum):
     """The headings under which reports list the fault scenarios, in order."""
 
-    NONE = "without a failure"
+    NONE = "without a crash"
     CRASHES = "crashes"
     NETWORK = "network"
     DISKS = "disks"
@@ -103,9 +103,9 @@ def without_successor(contract: Contract) -> str:
     if (
         contract.copies.required_nodes or contract.copies.count > len(others)
     ) and not contract.copies.degrades:
-        return "a successor cannot acknowledge without the old primary"
+        return "a new primary cannot acknowledge writes while the old primary is down"
     if contract.failover.kind is Failover.AUTOMATIC and not contract.elects(others):
-        return "too few nodes remain to elect a successor"
+        return "too few nodes remain to elect a new primary"
     return ""
 
 

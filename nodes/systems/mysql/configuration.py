@@ -351,6 +351,7 @@ def _dialect(groups: str, replica: str, durable: Mapping[str, str], needed: Mapp
         needed={**_NEEDED, **following, **needed},
         reserved=("bind_address", "port", "socket", "datadir", "tmpdir", "server_id", "log_bin", "read_only"),
         rules=_RULES | only_mysql if is_mysql else _RULES,
+        followed=("log_bin",),
         persisted=_PERSISTED if is_mysql else "",
         booleans=("0", "1"),
     )

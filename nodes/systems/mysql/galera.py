@@ -136,9 +136,13 @@ class GaleraSettings(BaseSettings):
             source=f"{_MANUAL}tech-desc-introduction.html",
         )
         yield Risk(
-            effect="Clients that write to several nodes at once can lose updates, and read stale rows."
+            effect="Clients that write to several nodes at once can lose updates, and read stale rows.",
+            replicas=True,
         )
-        yield Risk(effect="An operator may bootstrap the cluster from a node that is not the most advanced.")
+        yield Risk(
+            effect="An operator may bootstrap the cluster from a node that is not the most advanced.",
+            replicas=True,
+        )
 
     def procedure(self, fix: Fix) -> Procedure:
         """Return the steps that apply a fix to running servers."""

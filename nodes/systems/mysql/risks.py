@@ -43,10 +43,15 @@ def find_risks(settings: BinlogSettings) -> Iterator[Risk]:
             effect="The primary continues after a failed flush. A power cut then leaves a gap in its binary log.",
             log="Error writing file 'binlog' .errno: 5",
         )
-    if settings.has_binlog:
+    if len(settings.contract.nodes) > 1:
         yield from _semi_sync_risks(settings)
         yield from _relay_log_risks(settings)
-    yield from _untested_risks(settings)
+        yield from _untested_risks(settings)
+    yield Risk(
+        effect="Acked cannot see changes made with SET GLOBAL, or options on the server's command line."
+        + " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
+        * (settings.flavor is MYSQL)
+    )
 
 
 def _risk(
@@ -175,10 +180,7 @@ def _untested_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect="An operator may promote a replica that lacks a commit, or has not applied its relay log."
     )
     yield Risk(
-        effect="Acked cannot see changes made with SET GLOBAL, options on the server's command line, or how your "
-        "replicas are set up. The replicas in this test use GTIDs and have no replication delay."
-        + " Acked reads mysqld-auto.cnf (SET PERSIST) only if you name it or put it next to your file."
-        * is_mysql
+        effect="Acked cannot see how your replicas are set up. Its own replicas use GTIDs and have no delay."
     )
 
 

@@ -170,11 +170,15 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         )
     if level == "local":
         effect = "A commit does not wait for any standby, even if standbys are named."
-        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=failovers, fix=flushed, source=source)
+        yield Risk(
+            setting=LEVEL, effect=effect, fault_scenarios=failovers, replicas=True, fix=flushed, source=source
+        )
     if level == "remote_write":
         effect = "A standby confirms a commit before flushing it."
         scenarios = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield Risk(setting=LEVEL, effect=effect, fault_scenarios=scenarios, fix=flushed, source=source)
+        yield Risk(
+            setting=LEVEL, effect=effect, fault_scenarios=scenarios, replicas=True, fix=flushed, source=source
+        )
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",
@@ -216,20 +220,23 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
         )
     elif "*" in values[NAMES]:
         effect = "Any replication client may confirm a commit, even one that cannot be promoted."
-        yield Risk(setting=NAMES, effect=effect, source=source)
+        yield Risk(setting=NAMES, effect=effect, replicas=True, source=source)
 
 
 OPERATIONAL_RISKS = (
     Risk(
         effect="If somebody cancels the wait for a standby, the commit succeeds with only a warning.",
+        replicas=True,
         known_issue="02a-postgresql-cancelled-wait",
     ),
     Risk(
         effect="A driver's query timeout also cancels the wait for a standby.",
+        replicas=True,
         known_issue="02b-postgresql-driver-timeout",
     ),
     Risk(
         effect="An operator may promote a standby that lacks a commit.",
+        replicas=True,
         known_issue="04a-postgresql-wrong-standby",
     ),
 )

@@ -151,6 +151,7 @@ _OF_SENTINEL = (
         effect="A replaced primary still accepts writes, even after a restart. "
         "Sentinel then discards the writes of one of the two primaries.",
         fault_scenarios=("stale-node-returns", "rolling-restart"),
+        replicas=True,
         log=r"\+convert-to-slave",
         source=f"{_MANUAL}sentinel/",
     ),
@@ -171,7 +172,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
     if not is_on(values["appendonly"]):
         yield Risk(
             setting="appendonly",
-            effect="A server restarts from its last snapshot, or empty, and its replicas copy that state.",
+            effect="A server restarts from its last snapshot, or empty, so all later writes are lost.",
             # A clean shutdown writes a snapshot only if `save` is set.
             fault_scenarios=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),
             skips=(Copy.PRIMARY_DISK,),
@@ -220,10 +221,14 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         )
     if not is_on(values["replica-read-only"]):
         yield Risk(
-            setting="replica-read-only", effect="A replica acknowledges writes that it does not replicate."
+            setting="replica-read-only",
+            effect="A replica acknowledges writes that it does not replicate.",
+            replicas=True,
         )
     if is_on(values.get(name := "replica-ignore-disk-write-errors")):
-        yield Risk(setting=name, effect="A replica continues although writes to its disk have failed.")
+        yield Risk(
+            setting=name, effect="A replica continues although writes to its disk have failed.", replicas=True
+        )
     if waits:
         yield Risk(
             effect="A client may ignore the count that WAIT returns.", known_issue="15a-redis-wait-ignored"
@@ -232,7 +237,7 @@ def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator
         effect = (
             "Sentinel does not fence a primary. Add --set settings.failover=sentinel to test its failover."
         )
-        yield Risk(effect=effect, known_issue="14b-redis-sentinel-partition")
+        yield Risk(effect=effect, replicas=True, known_issue="14b-redis-sentinel-partition")
     yield Risk(effect="Acked did not read sentinel.conf or any changes made with CONFIG SET.")
 
 

@@ -151,7 +151,7 @@ def test_a_full_disk_ends_the_batch_and_loses_no_violation(
     monkeypatch.setattr(batch_directory, writer, fail)
     result = work(tmp_path, name, "slow-passed", jobs=1)
     assert (result.verdict, states(result)["slow-passed"]) == (verdict, "not run")
-    assert "no further runs: No space left on device" in result.gaps
+    assert "the remaining runs were cancelled: No space left on device" in result.gaps
 
 
 # Interrupts: the batch runs in a process of its own, so that it can get a real signal.

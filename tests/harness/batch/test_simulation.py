@@ -36,7 +36,7 @@ def test_a_second_run_that_differs_is_an_error(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(simulation, "digest", lambda directory: next(digests))
     summary = simulate(SHORT, twice=True).summary
     assert summary.verdict is Verdict.ERROR
-    assert summary.error == "HarnessError: one seed gave two different runs: one and another"
+    assert summary.error == "HarnessError: the same seed gave two different simulations: one and another"
 
 
 def test_the_digest_changes_with_any_file_of_a_recording(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness.api.checker import CheckResult
 from harness.api.system import System, SystemConfig
 from harness.batch.suite import ListedRuns
-from harness.cli import batches, command_line, commands
+from harness.cli import batch_output, command_line, commands
 from harness.cli.commands import verify
 from harness.cli.display import Display
 from harness.errors import AckedError, DirectoryError, HarnessError, KilledError, MissingError, UsageError
@@ -209,9 +209,11 @@ def test_the_exit_code_of_a_run_is_its_verdict(
     conclude(monkeypatch, verdict=verdict, interrupted=interrupted)
     code, out, _ = acked("run", "s.yaml")
     assert code == expected
-    assert out.startswith(f"{verdict.upper()}: ")
-    assert "\ntail (mode async, seed 3)\n" in out
-    assert Path(out.splitlines()[-1].removeprefix("page: ")).is_file()
+    header, _, headline, *_, report, summary = out.splitlines()
+    assert header.endswith(": tail (mode async, seed 3)") and headline.startswith(f"{verdict.upper()}: ")
+    assert Path(report.removeprefix("Report: ")).is_file()
+    assert summary.startswith("1 ") and verdict in summary
+    assert ("  repeat  " in out) == (verdict is not Verdict.PASSED)
 
 
 def test_a_run_leaves_a_complete_directory(
@@ -325,13 +327,11 @@ def test_an_unchecked_run_prints_the_command_that_checks_it(
     code, out, _ = acked("run", "s.yaml")
     directory = ran[0][1]
     assert code == 130
-    assert out.splitlines() == [
+    assert out.splitlines()[2:4] == [
         "INCONCLUSIVE: the run was interrupted before it could be checked",
-        "",
-        "tail (mode async, seed 3)",
         f"  not checked; `acked check {directory}` checks what was recorded",
-        f"kept in {directory}",
     ]
+    assert out.splitlines()[-2] == f"Results: runs/{directory.name}"
 
 
 def test_a_run_that_fails_in_setup_prints_only_the_reason(
@@ -342,7 +342,7 @@ def test_a_run_that_fails_in_setup_prints_only_the_reason(
     code, out, _ = acked("run", "s.yaml")
     assert code == 3
     lines = out.splitlines()
-    assert lines[:-1] == ["ERROR: unshare is missing", "", "tail (mode async, seed 3)"]
+    assert lines[2:-4] == ["ERROR: unshare is missing"]
 
 
 def test_a_run_that_is_killed_says_where_its_record_is(
@@ -394,7 +394,10 @@ def test_a_verification_reports_every_test_case(
     ]  # fmt: skip
     assert "[4/4] " in err
     assert "async × none: passed, 812 acknowledged, 0 lost, 0 failovers" in err
-    assert "async: no failover counted; no node took over: see async-primary-destroyed" in err
+    assert (
+        "async: no failover was tested; no replica became the primary in async-primary-destroyed"
+        in " ".join(err.split())
+    )
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]
     directory = tmp_path / "runs" / "latest"
     assert sorted(path.name for path in directory.iterdir()) == [
@@ -416,11 +419,11 @@ def test_a_verification_reports_every_test_case(
         ("doubtful", ["--fail-on", "error"], (0, "INCONCLUSIVE")),
         ("starved-once", [], (0, "flaky")),
         ("starved-once", ["--fail-on", "flaky"], (2, "flaky")),
-        ("skipped", [], (2, "INCONCLUSIVE: no scenario passed; 1 run was skipped: async-primary-destroyed")),
+        ("skipped", [], (2, "\n1 skipped, 1 passed in ")),
         (
             "skipped",
             ["--allow-skipped"],
-            (0, "PASSED: no scenario passed; 1 run was skipped: async-primary-destroyed"),
+            (0, "\n1 passed, 1 skipped in "),
         ),
     ],
 )
@@ -438,7 +441,7 @@ def test_the_exit_code_of_a_verification_is_its_worst_verdict(
     )
     assert found == code
     assert message in out
-    assert "report: " in out
+    assert "Report: " in out
 
 
 @pytest.mark.parametrize("behaviour,code", [("crash", 3), ("doubtful", 2), ("skipped", 2)])
@@ -481,7 +484,7 @@ def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
     table, shown = batch_text.all_test_cases(replace(batch.EMPTY, test_cases=(test_case,))), {}
     for width in (80, 200):
         monkeypatch.setattr(Display, "width", width)
-        batches._show_section(table, Display(stderr=False))
+        batch_output.show_section(table, Display(stderr=False))
         shown[width] = capsys.readouterr().out
         words = (run.name, "inconclusive", "1234", "234")
         assert all(word in shown[width] for word in words), shown[width]
@@ -511,11 +514,16 @@ def test_the_same_seed_gives_the_same_test_cases(
     assert written[0] == written[1] != written[2]
 
 
-def test_the_answer_comes_before_the_table(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_goes_to_standard_error_and_details_need_verbose(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
     behave(monkeypatch, {})
-    out = acked("verify", "--mode=async", "--scenario=none", "--scenario=primary-destroyed")[1]
-    lines = [line.strip() for line in out.splitlines() if line.strip() and not line.startswith("[")]
-    assert lines[1:3] == [batch_text.ANSWER, "async loses no acknowledged write in 1 scenario."]
+    _, out, err = acked("verify", "--mode=async", "--scenario=primary-destroyed")
+    assert out.splitlines()[0].endswith(": reference, 3 nodes, local backend, seed 1")
+    assert "[1/1]" in err and "[1/1]" not in out and "Confidence" not in out
+    assert acked("check", "runs/latest")[1].splitlines()[1:] == out.splitlines()[1:]
+    verbose = acked("check", "runs/latest", "-v")[1]
+    assert "Confidence" in verbose and "async loses no acknowledged write in 1 scenario." in verbose
 
 
 def test_an_override_reaches_every_test_case(
@@ -533,8 +541,8 @@ def test_without_a_terminal_the_summary_fits_a_screen(acked: Acked, monkeypatch:
     runs = [batch.planned(f"run-{number}", skipped=f"reason {number}") for number in range(60)]
     monkeypatch.setattr(verify, "Verification", lambda *_: ListedRuns(runs))
     lines = acked("verify")[1].splitlines()
-    assert [line.startswith("[") for line in lines[1:62]] == [True] * 60 + [False]
-    assert len(lines[61:]) <= 24 and "  … and 56 more lines in the report" in lines
+    assert len(lines) <= 24 and "- There are 48 more. See the report, or use -v." in lines
+    assert lines[-1].startswith("60 skipped in ")
 
 
 def test_a_batch_whose_reports_cannot_be_written_never_exits_with_0(

@@ -34,7 +34,7 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (["run", "x.yaml", "--node", "a@b@c"], "--node a@b@c: expected user@host:port"),
         (["run", "x.yaml", "--node", "a", "--nodes-file", "n"], "by --nodes-file or by --node, not by both"),
         (["run", "x.yaml", "--nodes-file", "gone.yaml"], "gone.yaml: cannot be read: No such file"),
-        (["run", "x.yaml", "--accept-new-host-keys"], "no hosts are named: use --nodes-file"),
+        (["run", "x.yaml", "--accept-new-host-keys"], "no hosts were given: use --nodes-file"),
         (
             ["run", "x.yaml", "--backend", "local", "--node", "a"],
             "backend: local does not run on hosts",
@@ -50,8 +50,11 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             "backend: ssh runs on hosts; name them",
         ),
         (["verify", "x.yaml", "--backend", "sim", "--node", "a"], "none of these backends uses remote hosts"),
-        (["cluster", "clean"], "no hosts are named: use --nodes-file"),
-        (["cluster", "clean", "--backend", "local", "--node", "a"], "leaves nothing on hosts"),
+        (["cluster", "clean"], "no hosts were given: use --nodes-file"),
+        (
+            ["cluster", "clean", "--backend", "local", "--node", "a"],
+            "does not use remote hosts, so there is nothing to clean up",
+        ),
     ],
 )
 def test_invalid_host_options_are_refused_before_a_directory_is_created(

@@ -15,7 +15,7 @@ from tests.support.fakes.batch import entry, planned, record
 
 
 def progress(total: int, jobs: int = 1, **fields: Any) -> BatchProgress:
-    return BatchProgress(Display(stderr=False), Path("x"), record(**fields), total=total, jobs=jobs)
+    return BatchProgress(Path("x"), record(**fields), total=total, jobs=jobs, verbose=False)
 
 
 def end(
@@ -28,26 +28,28 @@ def end(
     **fields: Any,
 ) -> None:
     run = entry("async-kill", verdict, **{"acknowledged": 812, "looked_for": 812, "lost": 0, **fields})
-    run = replace(run, seconds=seconds, summary=replace(run.summary, fault=fault, variant=variant))
+    run = replace(
+        run, seconds=seconds, summary=replace(run.summary, fault=fault, variant=variant, directory="x")
+    )
     shown.ended(planned("async-kill"), run, 0.0)
 
 
 def test_each_finished_run_prints_one_line_with_its_statistics(capsys: pytest.CaptureFixture[str]) -> None:
     def line(*verdict: Verdict, **fields: Any) -> str:
         end(progress(12, runs=11), *verdict, **fields)
-        return capsys.readouterr().out
+        return capsys.readouterr().err
 
     statistics = "passed, 812 acknowledged, 0 lost, 0 failovers"
-    assert line() == f"[12/12] async × kill (primary): {statistics}, writes went on, 6.1 s\n"
+    assert line() == f"[12/12] async × kill (primary): {statistics}, no outage, 6.1 s\n"
     assert line(fault="none", variant="").startswith("[12/12] async × none: passed, ")
-    assert "writes went on, the planned fault 'power-cut' did not happen, 6.1 s" in line(
+    assert "no outage, the planned fault 'power-cut' did not happen, 6.1 s" in line(
         faults=FaultTally(skipped=("power-cut",))
     )
     assert line(fault=None) == f"[12/12] async-kill: {statistics}, 6.1 s\n"
     lost = line(Verdict.FAILED, lost=3, permitted=1, forbidden=2)
     assert "failed, 812 acknowledged, 3 lost (1 permitted, 2 forbidden), 0 failovers" in lost
     part = line(looked_for=500, lost=3, permitted=1, forbidden=0)
-    assert "3 lost of 500 that were checked (1 permitted, 0 forbidden, 2 unproved)" in part
+    assert "3 lost of 500 that were checked (1 permitted, 0 forbidden, 2 inconclusive)" in part
     unread = line(Verdict.INCONCLUSIVE, looked_for=0, lost=None)
     assert "812 acknowledged, losses not checked, 0 failovers" in unread
     assert line(Verdict.INCONCLUSIVE, skipped="no root").endswith("(primary): skipped: no root\n")
@@ -58,7 +60,7 @@ def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> Non
     shown = progress(3)
     for why in ("no root", "no loop device", "no root"):
         end(shown, Verdict.INCONCLUSIVE, skipped=why)
-    reasons = [line.partition("skipped: ")[2] for line in capsys.readouterr().out.splitlines()]
+    reasons = [line.partition("skipped: ")[2] for line in capsys.readouterr().err.splitlines()]
     assert reasons == ["no root", "no loop device", "see [1/3]"]
 
 
@@ -70,17 +72,34 @@ def test_a_line_says_the_time_left_if_that_is_over_a_minute(
     end(shown, Verdict.INCONCLUSIVE, skipped="no root", seconds=0)
     for seconds in (110, 140, 80, 30):
         end(shown, seconds=seconds)
-    ends = [line.partition("; ")[2] for line in capsys.readouterr().out.splitlines()]
+    ends = [line.partition("; ")[2] for line in capsys.readouterr().err.splitlines()]
     assert ends == [minutes and f"about {minutes} min left" for minutes in left]
+
+
+def test_a_large_batch_logs_only_its_count_and_its_problems(capsys: pytest.CaptureFixture[str]) -> None:
+    shown = progress(100)
+    for verdict in (Verdict.PASSED, Verdict.PASSED, Verdict.FAILED, Verdict.PASSED):
+        end(shown, verdict)
+    count, problem = capsys.readouterr().err.splitlines()
+    assert count.startswith("1 of 100 runs done") and problem.startswith("[3/100] ")
 
 
 def terminal(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
     screen = io.StringIO()
     screen.isatty = lambda: True
     monkeypatch.setattr("sys.stdout", screen)
+    monkeypatch.setattr("sys.stderr", screen)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("COLUMNS", "200")
     return screen
+
+
+@pytest.mark.parametrize("no_color", ["", "1"])
+def test_no_color_turns_off_all_styles(monkeypatch: pytest.MonkeyPatch, no_color: str) -> None:
+    screen = terminal(monkeypatch)
+    monkeypatch.setenv("NO_COLOR", no_color)
+    end(progress(1), Verdict.FAILED)
+    assert ("\x1b" in screen.getvalue()) == (not no_color)
 
 
 def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -105,8 +105,11 @@ def make_verify(host: str, directory: Path, *args: str) -> subprocess.CompletedP
 def test_make_verify_simulates_where_namespaces_are_refused_and_says_so(tmp_path: Path) -> None:
     done = make_verify(NO_NAMESPACES, tmp_path)
     assert done.returncode == 0, done
-    (verdict,) = (line for line in done.stdout.splitlines() if line.startswith("PASSED:"))
-    for text in (done.stderr.splitlines()[0], verdict, (tmp_path / "runs/latest/report.html").read_text()):
+    for text in (
+        done.stderr.splitlines()[0],
+        done.stdout,
+        (tmp_path / "runs/latest/report.html").read_text(),
+    ):
         assert "simulated machines" in text and "real processes" in text
     assert make_verify(NO_NAMESPACES, tmp_path, "--backend=local").returncode == 3
 

@@ -6,6 +6,7 @@ import os
 import pty
 import re
 import select
+import shlex
 import subprocess
 import sys
 import termios
@@ -41,6 +42,7 @@ workload: {rate: 20, clients: 2}
 time_limit_s: 600
 faults: [{partition: {shape: isolated}, target: n3, at_s: 0}, {kill: {}, target: n2, at_s: 1}]
 """
+PLAN = "budget: 5m\nseeds: {fixed: [1], new: 0}\nmatrix: [{scenarios: [s.yaml]}]\n"
 DRAWING = re.compile(r"\x1b\[(?:[\d;]*m|\?25[hl]|1A|2K)")
 """What Acked itself sends to a terminal: colours, and the moves that redraw the live view."""
 
@@ -107,8 +109,8 @@ def test_a_run_ends_with_its_finding_and_its_page(lost: tuple[Path, Output]) -> 
     assert '"node":"n3","role":"primary"' in (directory / "kept/latest" / run_state.PROGRESS_FILE).read_text()
     assert words.startswith(f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost")
     assert words.count(result["causes"][0]["sentence"]) == 1
-    assert b"\x1b[2mnot applicable" in output.raw
-    assert (directory / words.rpartition("page: ")[2]).is_file()
+    assert b"\x1b[1;31m1 failed" in output.raw
+    assert (directory / words.rpartition("Report: ")[2].split()[0]).is_file()
 
 
 def test_the_live_view_does_not_change_a_simulated_history(lost: tuple[Path, Output]) -> None:
@@ -123,15 +125,39 @@ def test_a_verification_counts_its_runs(lost: tuple[Path, Output]) -> None:
     directory, _ = lost
     with acked(directory, "verify", "s.yaml", "--backend", "sim") as output:
         output.until()
-    assert "1 run done" in output.text
-    assert "Confidence" in output.text and "to rerun what failed: acked run" in output.text
+    assert "1 of 1 run done" in output.text
+    assert output.text.splitlines()[-1].startswith("1 failed in ")
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        "run s.yaml --seed 2",
+        "run s.yaml --repeat 2",
+        "verify --backend sim --mode async --scenario primary-destroyed --expect-no-loss",
+        "fuzz --bug promote-the-shortest-log --seeds 6 --no-shrink",
+        "nightly plan.yaml --no-shrink",
+    ],
+)
+def test_the_command_in_a_failure_block_repeats_the_failure(tmp_path: Path, args: str) -> None:
+    (tmp_path / "s.yaml").write_text(LOSING)
+    (tmp_path / "plan.yaml").write_text(PLAN)
+    with acked(tmp_path, *args.split(), "--results", "my runs") as output:
+        output.until()
+    commands = re.findall("(?m)^  repeat +(.*)", output.text)
+    assert len(commands) == output.text.count("FAILED: ") > 0
+    again = subprocess.run(
+        shlex.split(commands[0]), cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert again.returncode == 1, again.stderr
+    assert re.findall("FAILED: (.*)", again.stdout)[0] in " ".join(output.text.split())
 
 
 @pytest.mark.needs("machines")
 def test_a_real_run_is_logged_until_it_is_killed(tmp_path: Path) -> None:
     (tmp_path / "s.yaml").write_text(ENDLESS)
     shown = (
-        r"running, \d+ min \d+ s left", r"[1-9]\d* operations/s", r"p50 [\d.]+ ms",
+        r"running, \d+m \d+s left", r"[1-9]\d* operations/s", r"p50 [\d.]+ ms",
         "partition of n3, kill of n2", "n1 +primary", "n2 +does not answer", r"n3 .* lag [1-9]",
     )  # fmt: skip
     with acked(tmp_path, "run", "s.yaml", terminal=False) as run:

@@ -72,11 +72,11 @@ def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
 ) -> None:
     answer(monkeypatch, {**LOST, "features": ("elected by election, 2 logs; always",)})
     code, out, err = acked("fuzz", "--seeds", "2")
-    assert (code, err) == (1, "")
-    assert "Finding durability\n  seed-1 lost a write." in out
+    assert code == 1 and "[2/2]" in err
+    assert "FAILED: seed-1\n  result  seed-1 lost a write" in out
     assert "In 2 runs of reference (seeds 1, 2)" in out
-    assert "Shrunk to 0 faults. To reproduce: acked run " in out
-    assert "FAILED: 1 finding in 2 seeds starting at 1" in out
+    assert "Shrunk to 0 faults\n  repeat  " in out
+    assert "1 finding in 2 seeds starting at 1" in out and "\n2 failed in " in out
     assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
 
 
@@ -181,7 +181,7 @@ def test_an_interrupted_selftest_has_not_failed(acked: Acked, monkeypatch: pytes
     code, out, _ = acked(command=planted_bugs.command)
     assert code == 130
     assert "to resume: python -m tests.support.campaigns.planted_bugs " in out
-    assert f"INCONCLUSIVE: 0 of {len(BUGS)} planted bugs found" in out
+    assert f"\n0 of {len(BUGS)} planted bugs found" in out
 
 
 def test_a_recorded_violation_is_shrunk_to_a_scenario_that_runs_again(acked: Acked, tmp_path: Path) -> None:

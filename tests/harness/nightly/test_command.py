@@ -258,7 +258,7 @@ def test_a_planted_bug_that_is_found_passes_and_ends_its_test_case():
         [],
         None,
     )
-    assert result["test_cases"][0]["headline"].startswith("found as intended") and result["runs"] < 50
+    assert result["test_cases"][0]["headline"].startswith("the planted bug was found") and result["runs"] < 50
 
 
 def test_the_options_replace_what_the_plan_says():

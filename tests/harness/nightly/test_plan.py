@@ -185,7 +185,7 @@ def test_a_test_case_keeps_its_name_with_a_planted_bug_and_records_the_commit(lo
         ),
         ("systems: [reference, {settings: {k: 1}}]", "budget: 1h", "two test cases are called"),
         ("systems: {source: absent}", "budget: 1h", "finds no commit"),
-        ("seeds: {fixed: [], new: 0}", "budget: 1h", "leaves no seed"),
+        ("seeds: {fixed: [], new: 0}", "budget: 1h", "selects no seeds"),
         ("faults: kill", "budget: 1h", "cannot have both `scenarios` and `faults`"),
         ("}\n- {faults: kill:x", "budget: 1h", "plan.yaml:4:.*unknown variant of kill; allowed: primary"),
         ("}\n- {faults: kil", "budget: 1h", "plan.yaml:4:.*did you mean 'kill'"),

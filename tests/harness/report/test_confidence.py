@@ -88,9 +88,9 @@ def test_faults_and_checks_that_showed_nothing_are_named():
     assert confidence.from_runs(
         [run(faults=preconditions.tally(planned, injections), checks=checks, clients_s=4)]
     ).weaknesses == (
-        "The clients worked for only 4.0 s. Defects that need more time or data stay hidden.",
+        "The clients worked for only 4.0 s. A bug that needs more time or data would not be found.",
         "1 fault was skipped: power-cut.",
-        "1 fault was idle, with nothing to act on: pause.",
+        "1 fault was without effect: pause.",
         "1 fault was not confirmed to have taken effect and healed: slow.",
         "1 check did not apply: copies.",
     )

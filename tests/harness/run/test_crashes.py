@@ -95,7 +95,7 @@ def test_an_unexpected_exit_during_the_run_is_reported_and_does_not_change_the_v
     assert unexpected_exit.description == WORDS
     line = describe_unexpected_exits(result.unexpected_exits)[0]
     assert line.endswith(WORDS)
-    assert f"  died: {line}" in list(summary_text.lines(result))
+    assert f"  crashed: {line}" in list(summary_text.lines(result))
     assert summary.summarize(result, directory=None).unexpected_exits == result.unexpected_exits
     assert WORDS in run_page.write_run(Recording(tmp_path)).read_text()
     again = run_analysis.analyze(Recording(tmp_path, system=fake.system, workload=fake.workload))  # type: ignore[arg-type]

@@ -45,7 +45,7 @@ def milliseconds(row):
 
 def test_the_simulated_store_behaves_as_the_example_says(done):
     rows, found = comparison.compare_modes(done, "sim").rows, texts(done)
-    assert found["Copies at the acknowledgement"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
+    assert found["Copies when a write is acknowledged"] == [f"{count} of 3 disks" for count in (1, 1, 2, 3)]
     loses, keeps = "loses writes", "loses nothing"
     assert found["The primary is destroyed"] == [loses, keeps, keeps, keeps]
     assert found["The primary is destroyed, and replicas lose power as well"] == [loses, loses, keeps, keeps]
@@ -55,7 +55,7 @@ def test_the_simulated_store_behaves_as_the_example_says(done):
     assert near[-1] >= near[0] + 2
     *quick, slowed = milliseconds(found["At 20 ms, with a slow replica"])
     assert slowed > 3 * max(quick)
-    assert [text == "writes block" for text in found["At 20 ms, with a dead replica"]] == [False] * 3 + [True]
+    assert [text == "writes block" for text in found["At 20 ms, with a replica down"]] == [False] * 3 + [True]
     assert len(set(found["Best for"])) == 4
     for row in list(rows.values())[:-1]:
         assert [value.test_case.partition("-")[0] for value in row] == list(comparison.MODES)
@@ -72,7 +72,7 @@ def test_a_run_that_is_missing_or_without_a_verdict_measures_nothing(done):
         (test_case, replace(result, verdict=Verdict.INCONCLUSIVE, checks=())) for test_case, result in done
     ]
     assert {row[-1] for row in texts(doubtful).values()} == {"not measured"}
-    assert texts(done[:8])["At 20 ms, with a dead replica"] == ["not measured"] * 4
+    assert texts(done[:8])["At 20 ms, with a replica down"] == ["not measured"] * 4
     assert comparison.compare_modes(done[:1], "sim") is None
 
 

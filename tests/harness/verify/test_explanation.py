@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from harness.api import ConfigLine, Configuration, Mode, ServerSetting
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.batch.suite import Purpose
+from harness.cli import batch_output
+from harness.cli.display import Display
 from harness.history.record.batch_result import LossCause
 from harness.history.record.result import PreconditionResult
 from harness.report import batch_report, batch_text
@@ -102,7 +104,7 @@ def file_with(**values):
 @pytest.mark.parametrize(
     ("trial", "first"),
     [
-        (PASSED, "Other settings can still lose writes. fix-all.conf also sets full_page_writes = on"),
+        (PASSED, "Other settings can still lose writes. fix-all.conf also sets\n#    full_page_writes = on"),
         (LOST, "NOT ENOUGH: all-lose-power still loses writes with the fix (7 of 9"),
         ({**PASSED, "verdict": Verdict.INCONCLUSIVE}, "NOT CONFIRMED: all-lose-power"),
         (None, "NOT CONFIRMED: all-lose-power"),
@@ -159,6 +161,18 @@ def test_no_fix_makes_a_single_node_wait_for_a_replica(tmp_path, system):
     )
 
 
+@pytest.mark.parametrize("system", ["postgresql", "patroni", "mysql", "mariadb", "redis"])
+@pytest.mark.parametrize("outcome", [PASSED, LOST])
+def test_the_output_for_a_single_node_does_not_mention_replication(tmp_path, capsys, system, outcome):
+    config = file_with(innodb_flush_log_at_trx_commit="0") if system[0] == "m" else file_with(fsync="off")
+    outcomes = {"all-lose-power": {**outcome, "failovers": 0}}
+    result, _ = verify(
+        tmp_path, outcomes, system=system, config=config, nodes=1, fault_scenarios=tuple(outcomes)
+    )
+    batch_output.show(replace(result, directory="runs"), Display(stderr=False), verbose=False)
+    assert not re.findall("(?i).*(?:replica|standby|promot|failover).*", capsys.readouterr().out)
+
+
 @pytest.mark.parametrize(
     ("given", "causes"),
     [
@@ -203,7 +217,7 @@ def test_losses_come_first_and_another_violation_is_not_attributed_to_a_setting(
     explained = [(each.fault_scenario, len(each.causes)) for each in result.configuration.explanations]
     assert explained == [("primary-isolated", 1), ("all-lose-power", 0)]
     assert [run.fault for run in trials] == ["primary-isolated"]
-    assert [run.announce() for run in trials] == ["trying the fix in primary-isolated"]
+    assert [run.announce() for run in trials] == ["testing the suggested fix in primary-isolated"]
 
 
 @pytest.mark.parametrize(("line", "causes"), [("PANIC: torn", 1), ("PANIC: No space left on device", 0)])
@@ -221,7 +235,7 @@ def test_a_pass_names_the_risks_that_no_run_has_shown(tmp_path):
     for words in (
         "No run showed this problem.",
         "fsync = off",
-        "Untried fix: full_page_writes = on",
+        "Untested fix: full_page_writes = on",
         "postgresql.auto.conf",
         "3 nodes",
     ):
@@ -236,10 +250,8 @@ def test_the_answer_names_the_scenarios_that_a_risk_needs_if_none_of_them_was_ch
     config = Configuration(files=("a.conf",), taken=tuple(ConfigLine(*line, "a.conf:1") for line in lines))
     result, _ = verify(tmp_path, {"all-lose-power": outcome}, mode=Mode.SEMI_SYNC_MEMORY, config=config)
     said = {re.match(r"\w+", line)[0]: line for line in result.configuration.not_tested}
-    assert "Acked checked none of the scenarios that can show this: all-lose-power" in said["fsync"]
-    assert (
-        "Acked checked none of the scenarios that can show this: flush-pending." in said["synchronous_commit"]
-    )
+    assert "No scenario that tests this has a result: all-lose-power" in said["fsync"]
+    assert "No scenario that tests this has a result: flush-pending." in said["synchronous_commit"]
 
 
 @pytest.mark.parametrize("outcome", [None, {**PASSED, "verdict": Verdict.ERROR}, {**PASSED, "lost": None}])

@@ -80,7 +80,7 @@ def test_every_mode_keeps_its_guarantee_and_async_is_shown_to_lose(tmp_path: Pat
         assert (test_case["permitted"] > 0) is (name in LOSING), f"{name}: {test_case['permitted']} lost"
         assert test_case["rpo"]["operations"] == test_case["lost"]
     rows = {name: [value["text"] for value in row] for name, row in result["comparison"]["rows"].items()}
-    fewest, *_, more, most = rows["Copies at the acknowledgement"]
+    fewest, *_, more, most = rows["Copies when a write is acknowledged"]
     assert (fewest, more, most) == ("1 of 3 disks", "2 of 3 disks", "3 of 3 disks")
     assert set(rows["The primary is destroyed"][1:]) == {"loses nothing"}
     latencies = rows["Latency at a round trip of 20 ms"]  # only a whole verification measures them

@@ -1,7 +1,6 @@
 """What a verification says of each mode in its first sentences, and of each test case in the matrix."""
 
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -63,7 +62,7 @@ def conclude(last: dict[str, Any] | None, plan: Plan = PLAN) -> BatchResult:
         ),
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
-            "loses acknowledged writes in primary-destroyed (7 lost, unproved); "
+            "loses acknowledged writes in primary-destroyed (7 lost, inconclusive); "
             "Acked could not check primary-destroyed",
         ),
         ({"verdict": Verdict.INCONCLUSIVE}, UNKNOWN),
@@ -130,13 +129,6 @@ def test_single_faults_give_no_answer() -> None:
     assert conclude({}, Plan(modes=(Mode.ASYNC,), faults=("kill:all",))).answer is None
 
 
-def test_a_short_summary_keeps_the_sentence_of_every_mode() -> None:
-    result = conclude({}, replace(PLAN, modes=tuple(Mode)))
-    (answer,) = batch_text.answer(result, Path())
-    shortened = batch_text.fit_to_screen(batch_text.sections(result, Path()))
-    assert len(answer.lines) == len(Mode) and answer.title not in [each.title for each in shortened]
-
-
 def outage(seconds: float, *, ended: bool = True) -> Outage:
     return Outage(from_ns=0, seconds=seconds, faults=(), ended=ended)
 
@@ -153,20 +145,20 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
         (
             {"faults": FaultTally(skipped=("power-cut",))},
             "passed",
-            "✔ nothing lost writes went on the planned fault &#39;power-cut&#39; did not happen",
+            "✔ nothing lost no outage the planned fault &#39;power-cut&#39; did not happen",
         ),
-        ({"lost": 7, "permitted": 7}, "passed permitted", "▼ 7 lost, permitted writes went on"),
+        ({"lost": 7, "permitted": 7}, "passed permitted", "▼ 7 lost, permitted no outage"),
         (
             {"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7},
             "failed",
-            "✘ 7 lost, forbidden writes went on",
+            "✘ 7 lost, forbidden no outage",
         ),
-        ({"verdict": Verdict.FAILED}, "failed", "✘ failed writes went on"),
-        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive writes went on"),
+        ({"verdict": Verdict.FAILED}, "failed", "✘ failed no outage"),
+        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive no outage"),
         (
             {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
             "inconclusive",
-            "? inconclusive 7 lost, unproved writes went on",
+            "? inconclusive 7 lost, inconclusive no outage",
         ),
         ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
     ],
@@ -206,4 +198,8 @@ def test_failures_and_single_faults_have_a_table_each() -> None:
         ["kill"],
     ]
     assert re.findall('scope="col">([^<]+)', tables[0]) == ["async"]
-    assert page.index('id="answer"') < page.index('id="matrix"') < page.index("was there another copy?")
+    assert (
+        page.index('id="answer"')
+        < page.index('id="matrix"')
+        < page.index("did a replica have every acknowledged write?")
+    )

@@ -43,7 +43,7 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
             "none",
             "no fault caused a failover: add --scenario primary-destroyed",
         ),
-        (Promotable(Failover.MANUAL), "replica-lags", "no node took over: see async-replica-lags"),
+        (Promotable(Failover.MANUAL), "replica-lags", "no replica became the primary in async-replica-lags"),
     ],
 )
 def test_expect_no_loss_does_not_pass_without_a_failover(
@@ -58,7 +58,7 @@ def test_expect_no_loss_does_not_pass_without_a_failover(
     plain, strict = conclude(), conclude(expect_no_loss=True)
     assert (plain.verdict, strict.verdict) == (Verdict.PASSED, Verdict.INCONCLUSIVE)
     assert plain.without_failover == strict.without_failover == {"async": why}
-    assert strict.gaps == plain.sections[0].lines == (f"async: no failover counted; {why}",)
+    assert strict.gaps == plain.sections[0].lines == (f"async: no failover was tested; {why}",)
     assert conclude(Verdict.FAILED, expect_no_loss=True).verdict is Verdict.FAILED
     failed_over = conclude(failovers=2, expect_no_loss=True)
     assert (failed_over.verdict, failed_over.failovers, failed_over.without_failover) == ("passed", 2, {})

@@ -232,7 +232,7 @@ def known_issues(
         if not any(_matches(path, word) for path in index):
             systems = sorted({path.parent.name for path in index})
             raise UsageError(
-                f"no case matches {word!r} (`acked list scenarios` lists all){hint(word, systems)}"
+                f"no case matches {word!r} (`acked list scenarios` lists all scenarios){hint(word, systems)}"
             )
     soak = [overrides.of_set(f"time_limit_s={soak_s:g}")] if soak_s else []
     return tuple(

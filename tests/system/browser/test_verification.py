@@ -115,7 +115,7 @@ def test_junit_and_markdown_report_the_finding(directory, result):
     assert (
         result.headline
         == "0 of 2 runs kept their guarantee; 1 run broke its guarantee: lossy; 1 run was inconclusive: doubtful; "
-        "only simulated machines ran (`acked doctor` says what real processes need)"
+        "all runs used simulated machines, not real processes"
     )
     lossy = result.test_cases[0].example
     assert lossy.headline.startswith(f"{lossy.lost} of {lossy.acknowledged} acknowledged writes were lost")

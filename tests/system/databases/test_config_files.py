@@ -81,7 +81,7 @@ def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
 def test_a_delayed_standby_is_promoted_and_the_verdict_names_the_delay(tmp_path):
     text = "synchronous_standby_names = late\nrecovery_min_apply_delay = 2h"
     done = verify(tmp_path, "postgresql", text, "--nodes=2", fault_scenario="primary-destroyed")
-    assert re.search(r"PASSED: .*\n  warning: my.conf:2: recovery_min_apply_delay", done.stderr), done.stderr
+    assert re.search(r"(?s)- my.conf:2: recovery_min_apply_delay.*\n\d+ passed", done.stderr), done.stderr
 
 
 @pytest.mark.long
@@ -91,7 +91,9 @@ def test_patronis_quorum_mode_runs_or_is_refused_with_the_version(tmp_path):
     text = "synchronous_mode: quorum\nsynchronous_mode_strict: true\nttl: 20\nloop_wait: 2\nretry_timeout: 5"
     done = verify(tmp_path, "patroni", text, fault_scenario="primary-destroyed", file="my.yml")
     old = version.startswith("3.")
-    assert (f"needs Patroni 4, and n1 has Patroni {version}" if old else "PASSED") in done.stderr, done.stderr
+    assert (f"needs Patroni 4, and n1 has Patroni {version}" if old else "\n1 passed") in done.stderr, (
+        done.stderr
+    )
 
 
 def test_warnings_about_removed_options_do_not_hide_a_refusal(tmp_path):

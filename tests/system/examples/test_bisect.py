@@ -31,7 +31,7 @@ def test_bisection_finds_the_commit_that_loses_writes(tmp_path: Path) -> None:
     git("bisect", "start", "HEAD", "HEAD~3")
     output = git("bisect", "run", *ACKED, "run", "loss.yaml", "--repeat", "2", "--exit-codes", "bisect")
     assert git("log", "-1", "--format=%s", "bisect/bad") == "2\n", output
-    assert "PASSED: " in output and "[2/2] commit-1-s" in output
+    assert "\n1 passed in " in output and "\n1 failed in " in output
 
 
 @pytest.mark.parametrize(

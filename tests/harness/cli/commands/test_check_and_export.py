@@ -65,8 +65,8 @@ def test_check_rewrites_the_reports_preserves_the_records_and_exits_with_the_ver
         (directory / name).unlink()
     code, out, err = acked("check", str(directory))
     assert (code, err) == (1, "")
-    assert out.startswith("FAILED: ") and out.endswith(f": {directory}/report.html\n")
-    assert "warning" not in out
+    assert "\nFAILED: " in out and f"{directory.name}/report.html\n1 failed" in out
+    assert "warning" not in out.lower()
     assert all("failed" in (directory / name).read_text().lower() for name in REPORTS)
     assert records(directory) == before
     assert json.loads(acked("check", str(directory), "--json")[1])["verdict"] == "failed"
@@ -138,7 +138,7 @@ def test_a_read_only_directory_gets_its_verdict_and_a_warning(acked, request, mo
     monkeypatch.setattr(os, "access", lambda _, mode: mode != os.W_OK)  # root ignores the mode of a directory
     code, out, err = acked("check", str(directory))
     assert (code, err) == (1, "")
-    assert "warning: the reports were not rewritten, because the directory is read-only" in out
+    assert "the reports were not rewritten, because the directory is read-only" in out
     assert not (directory / "report.html").exists()
 
 

@@ -38,7 +38,9 @@ def make_test_cases(**plan: Any) -> dict[str, VerifyRun]:
 
 
 def not_applicable(suite: Verification) -> tuple[str, ...]:
-    return {each.title: each.lines for each in suite.conclude(batch()).sections}["Not applicable"]
+    return {each.title: each.lines for each in suite.conclude(batch()).sections}[
+        "Not applicable to this cluster"
+    ]
 
 
 def test_by_default_every_mode_meets_every_fault_scenario_and_no_example_scenario_runs() -> None:
@@ -208,7 +210,10 @@ def test_a_fault_scenario_that_needs_more_nodes_with_data_is_not_applicable_and_
     suite = Verification(
         Plan(modes=(mode,), nodes=nodes), [overrides.of_option("x", "settings.failover", failover)]
     )
-    assert [line.partition(": it needs ")[0] for line in not_applicable(suite)] == lacking.split()
+    (line,) = not_applicable(suite)
+    assert line.startswith(
+        f"{lacking}: it needs " if nodes > 1 else f"Acked left out {len(lacking.split())} "
+    )
     assert {run.fault for run in suite.runs if not run.skipped} == set(usual(FAULT_SCENARIOS)).difference(
         lacking.split()
     )
@@ -237,7 +242,9 @@ def test_a_system_is_offered_only_its_own_modes_and_cases() -> None:
     suite = Verification(Plan(system="etcd", full=True))
     assert {(run.scenario.mode, run.skipped) for run in suite.runs} == {(Mode.QUORUM, None)}
     assert all(run.fault for run in suite.runs), "the example is the store's"
-    assert {line.partition(":")[0] for line in not_applicable(suite)} == set(Mode) - {Mode.QUORUM}
+    assert not_applicable(suite) == (
+        "async, semi_sync, semi_sync_memory, sync, hybrid: etcd has no such mode; allowed: quorum",
+    )
 
 
 def test_a_named_mode_that_the_system_lacks_is_skipped_with_the_reason() -> None:

@@ -64,7 +64,7 @@ def test_a_timeout_is_shortened_only_in_the_fault_scenarios_and_the_report_says_
     )
     suite = Verification(plan, [overrides.of_option("x", "settings.degrade_after_ms", 90_000)])
     assert [run.scenario.settings["degrade_after_ms"] for run in suite.runs] == [20_000, 90_000] * 2
-    assert {each.title: each.lines for each in suite.conclude(batch()).sections}["What Acked chose"] == (
+    assert {each.title: each.lines for each in suite.conclude(batch()).sections}["Timeouts"] == (
         "degrade_after_ms is 90 s. Acked shortened it to 20 s for the fault scenarios.",
     )
 

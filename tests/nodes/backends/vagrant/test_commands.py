@@ -82,7 +82,7 @@ def test_verify_prints_its_plan_before_it_starts_machines(
     def plan(*options: str) -> str:
         argv = ["verify", "--backend", "vagrant", "--results", str(tmp_path / "runs"), *options]
         assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
-        return capsys.readouterr().out
+        return "".join(capsys.readouterr())
 
     assert all(part in plan() for part in ("18 runs", "Without KVM", "all-lose-power", "flush-fails"))
     assert "6 runs" in plan("--mode", "quorum")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from harness.api import Mode, ServerSetting, SystemConfig, UsageError
 from harness.masking import Mask
 from harness.run.server_settings import describe_refusal
-from nodes.systems.mysql.configuration import MYSQL, applies_to_version, unlisted_options
+from nodes.systems.mysql.configuration import MARIADB, MYSQL, applies_to_version, unlisted_options
 from nodes.systems.mysql.system import MariaDBSystem, MySQLSystem
 
 SEMI_SYNC = "rpl_semi_sync_source_enabled = 1\nrpl_semi_sync_replica_enabled = 1\n"
@@ -166,3 +166,18 @@ def test_the_advice_of_an_endless_timeout_names_the_known_stalls(kind, text):
     (risk,) = (each for each in made.risks() if each.setting.endswith("_timeout"))
     said = " ".join(made.procedure(risk.fix).afterwards)
     assert ("known issue 13g" in said, "known issue 13h" in said) == (True, kind is MariaDBSystem)
+
+
+@pytest.mark.parametrize(
+    ("lines", "unused"),
+    [
+        ("skip-log-bin\nport = 1", ["port"]),
+        ("log-bin = /var/log/bin", []),
+        ("skip-name-resolve\nlog-slave-updates = ON", []),
+        ("log-slave-updates = ON\nlog-slave-updates = OFF", ["log_slave_updates"]),
+        ("max_connect_errors = /x\nmax_connect_errors = 9", ["max_connect_errors at {}:2"]),
+    ],
+)
+def test_only_an_option_without_effect_is_reported_as_unused(tmp_path, lines, unused):
+    (file := tmp_path / "my.cnf").write_text(f"[mysqld]\n{lines}\n")
+    assert list(MARIADB.dialect.read([file]).unused) == [each.format(file) for each in unused]

@@ -1,0 +1,318 @@
+"""Prints the result of a batch: the matrix, one block for each failure, notes, and a summary line.
+
+The default output is short, but it includes everything that limits the meaning of a pass. Verbose output adds
+statistics and details of the method.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from harness.batch.conclusion import UNSUCCESSFUL
+from harness.cli import steps
+from harness.cli.display import Colored, Display, short_path
+from harness.errors import AckedError
+from harness.history.record.batch_result import (
+    BatchFinding,
+    BatchResult,
+    Counterexample,
+    Section,
+    TestCaseResult,
+    TestCaseState,
+)
+from harness.history.record.run_directory import TEST_CASES
+from harness.history.record.summary import RunSummary
+from harness.nightly.outcome import NightlyFinding
+from harness.report import batch_text, overview, sequence, summary_text, tables
+from harness.report.run_page import REPORT_FILE
+from harness.scenario.assembly import is_simulator
+from harness.scenario.builtin.fault_scenarios import WITHOUT_FAULTS
+from harness.text import duration, lost_of, plural
+from harness.verdict import Verdict
+
+MOST_LINES = 12
+"""Without `--verbose`, a list of warnings or of test cases is truncated after this many items."""
+
+_OPTIONAL_COLUMNS = ("p99", "p50", "RTO", "runs", "acknowledged", "failovers")
+"""The table columns that are omitted on a narrow terminal, in this order."""
+
+_UNWRAPPED = ("error", "log", "repeat", "report")
+"""The fields of a failure that stay on one line, so that they can be copied or searched for."""
+
+_Field = tuple[str, str]
+
+
+def show(
+    result: BatchResult,
+    display: Display,
+    *,
+    verbose: bool,
+    hosts: Sequence[str] = (),
+    links: Iterable[str] = (),
+) -> None:
+    """Print a result. `hosts` has the options that select the user's hosts. `links` precede the report's path."""
+    directory = short_path(result.directory)
+    for table in (tables.losses(result.test_cases), tables.waits_for(result.probes)):
+        _show_table(table, display)
+    for section in _details(result) if verbose else ():
+        show_section(section, display)
+    for verdict, title, fields in _failures(result, directory, hosts):
+        display.say("")
+        display.say(Colored(verdict.upper(), verdict), f": {title}")
+        for label, text in (each for each in fields if each[1]):
+            (display.say if label in _UNWRAPPED else display.paragraph)(f"  {label:<7} ", text)
+    for section in (*(_charts(result, display.width) if verbose else ()), *batch_text.fix(result, directory)):
+        for line in ("", section.title, *(f"  {line}" for line in section.lines)):
+            display.say(line)
+    for section in _qualifications(result, verbose=verbose):
+        show_section(section, display)
+    display.say("")
+    if result.configuration or not any(each.row for each in result.test_cases):
+        display.paragraph("", f"{result.headline}.")
+    for line in (*links, steps.report_line(directory)):
+        display.say(line)
+    display.say(Colored(summary_line(result), result.verdict))
+
+
+def summary_line(result: BatchResult) -> str:
+    """Return a line such as "1 failed, 98 passed in 3m 43s". It always starts with the verdict of the batch."""
+    seeds = {TestCaseState.of(verdict): count for verdict, count in result.verdicts.items()}
+    counts = tables.describe_counts(seeds) if seeds else tables.counts(result.test_cases)
+    agreeing = [state for state in counts if state.counts and state.verdict is result.verdict]
+    order = sorted(
+        counts, key=lambda state: (state is not TestCaseState.of(result.verdict), state not in agreeing)
+    )
+    line = f"{', '.join(counts[state] for state in order) or 'nothing ran'} in {duration(result.seconds)}"
+    return line if agreeing else f"{result.verdict.upper()}: {line}"
+
+
+def show_section(section: Section, display: Display) -> None:
+    """Print a section after a blank line, unless it is empty."""
+    if section.rows:
+        display.say("")
+        display.table(section.title, section.columns, section.rows, spare=_OPTIONAL_COLUMNS)
+    elif section.lines:
+        display.say("")
+        display.say(section.title)
+    for line in section.lines:
+        display.paragraph("- ", line)
+
+
+def _show_table(table: tables.Table, display: Display) -> None:
+    """Print a table. Columns that do not fit continue in another table below it."""
+    if not table.rows:
+        return
+    widths = [
+        2 + max(len(name), *(len(row[index].text) for row in table.rows.values()))
+        for index, name in enumerate(table.columns)
+    ]
+    label_width, parts = max(map(len, table.rows)), [[0]]
+    if fits := len(table.title) + sum(widths) <= display.text_width or len(table.title) <= label_width:
+        label_width = max(label_width, len(table.title))
+    for index in range(1, len(widths)):
+        if label_width + sum(widths[parts[-1][0] : index + 1]) > display.text_width:
+            parts.append([])
+        parts[-1].append(index)
+    for part in parts:
+        display.say("")
+        if not fits:
+            display.say(table.title)
+        display.say(
+            (table.title * fits).ljust(label_width), *(table.columns[i].rjust(widths[i]) for i in part)
+        )
+        for label, row in table.rows.items():
+            display.say(label.ljust(label_width), *(_colored(row[i], widths[i]) for i in part))
+    display.paragraph("", "   ".join(table.legend))
+
+
+def _colored(entry: tables.Entry, width: int) -> str | Colored:
+    text = entry.text.rjust(width)
+    return Colored(text, entry.verdict) if entry.verdict and entry.verdict is not Verdict.PASSED else text
+
+
+def _failures(
+    result: BatchResult, directory: Path, hosts: Sequence[str]
+) -> Iterator[tuple[Verdict, str, list[_Field]]]:
+    """Yield the verdict, the title and the fields of each failure.
+
+    In a matrix, a failure is a test case. Other batches can repeat a violation in many runs, so they show each
+    finding once.
+    """
+    failing = [each for each in result.test_cases if each.state is TestCaseState.FAILING]
+    groups = [each for each in overview.needing_attention(result) if each[0].state in UNSUCCESSFUL]
+    if any(each.row for each in result.test_cases):
+        groups = [*([each] for each in failing), *(each for each in groups if each[0] not in failing)]
+    else:
+        for finding in (each for each in result.findings if not _is_known(each, result)):
+            fields = [*_finding(finding), *_commands(finding.example, finding.shortest, directory, hosts)]
+            yield Verdict.FAILED, finding.example.name, fields
+    for first, *others in groups:
+        fields = [
+            *_test_case(first, result),
+            ("also in", overview.first_names([each.name for each in others])),
+        ]
+        if run := first.example:
+            own = (each.shortest for each in result.findings if each.example.name == run.name)
+            fields += _commands(
+                run, next((each for each in own if each and each.run), None), directory, hosts
+            )
+        yield first.state.verdict, first.name, fields
+
+
+def _is_known(finding: BatchFinding, result: BatchResult) -> bool:
+    failing = {each.name for each in result.test_cases if each.state is TestCaseState.FAILING}
+    return (
+        bool(finding.known) if isinstance(finding, NightlyFinding) else failing.isdisjoint(finding.test_cases)
+    )
+
+
+def _finding(finding: BatchFinding) -> Iterator[_Field]:
+    yield "result", finding.title
+    yield "why", finding.sentence
+    names = overview.first_names(finding.test_cases)
+    yield (
+        "seen",
+        " ".join((f"{batch_text.describe_occurrences(finding)}. Test cases: {names}.", *finding.notes)),
+    )
+    yield "key", finding.key
+
+
+def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Field]:
+    run, config = test_case.example, result.configuration
+    if result.answer and (scenario := result.answer.fault_scenarios.get(test_case.row)):
+        yield "faults", scenario[0]
+    explanations = config.explanations if config else ()
+    explanation = next((each for each in explanations if each.test_case == test_case.name), None)
+    if explanation and test_case.state is TestCaseState.FAILING:
+        yield "result", explanation.outcome
+    else:
+        yield "error" if test_case.state is TestCaseState.ERROR else "result", test_case.headline
+    if not (explanation and explanation.causes):
+        yield "why", test_case.why
+    yield from batch_text.reasons(explanation) if explanation else ()
+    if run:
+        failed = [each for each in run.causes if each.verdict is Verdict.FAILED]
+        if not explanation or explanation.lost:
+            yield from (("also", each.title) for each in failed[1:] if each.checker != overview.EXPECTATIONS)
+        yield "retry", summary_text.first_try(run.first_try) if run.first_try else ""
+
+
+def _commands(
+    run: RunSummary, shortest: Counterexample | None, directory: Path, hosts: Sequence[str]
+) -> Iterator[_Field]:
+    """Yield the command that repeats a run, and the path of its report. Prefer the shrunk scenario."""
+    file, home = f"{TEST_CASES}/{run.name}.yaml", run.directory
+    if shortest:
+        yield "size", batch_text.shrinking(shortest)
+        file, home = shortest.file, shortest.run or home
+    if (directory / file).is_file():
+        yield "repeat", steps.repeat_command(directory / file, run.backend, hosts)
+    if home and (page := directory / home / REPORT_FILE).is_file():
+        yield "report", str(short_path(page))
+
+
+def _details(result: BatchResult) -> Iterator[Section]:
+    if result.probes:
+        yield batch_text.section(result.probes)
+    yield batch_text.all_test_cases(result)
+    yield from batch_text.tables(result)
+    yield from (each for each in result.sections if each.detail or each.rows)
+    yield overview.waits(result)
+    runs = overview.examples(result.test_cases)
+    yield Section(
+        "Retries",
+        tuple(f"{run.name}: {summary_text.first_try(run.first_try)}" for run in runs if run.first_try),
+    )
+    yield Section(batch_text.ANSWER, result.answer.sentences if result.answer else ())
+    yield Section("Summary", (result.headline, result.about))
+
+
+def _charts(result: BatchResult, width: int) -> Iterator[Section]:
+    """Yield a sequence chart for each counterexample that is short enough to list its operations."""
+    for finding in result.findings:
+        if (shortest := finding.shortest) and shortest.run and shortest.operations is not None:
+            try:
+                run = steps.open_run(Path(result.directory, shortest.run), trust=False)
+                chart = sequence.format_chart(sequence.chart_of(run.directory), width - 2)
+            except AckedError as error:
+                chart = f"The chart cannot be shown: {error}"
+            yield Section(f"The shortest run with {finding.key}", tuple(chart.splitlines()))
+
+
+def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
+    """Yield the sections that say what was tested, and what was not."""
+    if config := result.configuration:
+        yield batch_text.configuration(config)
+        yield Section("Not tested", config.not_tested)
+    known = (each for each in result.findings if _is_known(each, result))
+    # With several modes, the dashes in the matrix already show what is not applicable.
+    marked = len(tables.losses(result.test_cases).columns) > 1 and not verbose
+    for section in (
+        *(each for each in result.sections if not (each.detail or each.rows)),
+        Section(
+            "Known findings", tuple(" ".join((f"{each.title} ({each.key}).", *each.notes)) for each in known)
+        ),
+        *(() if marked else [overview.inapplicable(result)]),
+        Section("Not run", tuple(_not_run(result))),
+        batch_text.warnings(result),
+    ):
+        if verbose or len(section.lines) <= MOST_LINES + 1:
+            yield section
+        else:
+            more = f"There are {len(section.lines) - MOST_LINES} more. See the report, or use -v."
+            yield Section(section.title, (*section.lines[:MOST_LINES], more))
+    yield Section("Warnings about your configuration", batch_text.caveats(result))
+    yield Section("Notes", (*_totals(result), *_remarks(result), *(() if verbose else _probe_notes(result))))
+    yield Section(batch_text.GAPS, result.gaps)
+
+
+def _not_run(result: BatchResult) -> Iterator[str]:
+    if result.allow_skipped and any(each.state is TestCaseState.SKIPPED for each in result.test_cases):
+        yield "Skipped test cases do not affect the verdict, because of --allow-skipped."
+    for group in overview.needing_attention(result):
+        if group[0].state in (TestCaseState.SKIPPED, TestCaseState.NOT_RUN):
+            yield f"{overview.first_names([each.name for each in group])}: {group[0].headline}"
+
+
+def _totals(result: BatchResult) -> Iterator[str]:
+    runs, rows = overview.examples(result.test_cases), [each.row for each in result.test_cases]
+    counted = [(run.lost or 0, run.looked_for, run.failovers) for run in runs]
+    if result.runs > len(runs):
+        counted = [(each.lost, each.writes, each.failovers) for each in result.confidence.values()]
+    lost, writes, failovers = map(sum, zip((0, 0, 0), *counted, strict=True))
+    if any(rows) and WITHOUT_FAULTS.issuperset(rows):
+        yield "No fault scenario was run."
+    elif writes:
+        over = f" over {plural(failovers, 'failover')}" if failovers else ""
+        permitted = " (all permitted)" if lost and lost == sum(run.permitted or 0 for run in runs) else ""
+        yield f"{lost_of(lost, writes)}{over}{permitted * (result.verdict is Verdict.PASSED)}."
+    if any(rows) and (others := [each.name for each in result.test_cases if not each.row]):
+        yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
+    if runs and all(is_simulator(run.backend) for run in runs):
+        yield "All runs used simulated machines. For real processes, use --backend local."
+
+
+def _remarks(result: BatchResult) -> Iterator[str]:
+    """Yield each remark about the test cases that passed, followed by the names of those test cases."""
+    names = defaultdict(list)
+    for test_case in result.test_cases:
+        if (run := test_case.example) and test_case.state.verdict is Verdict.PASSED and not result.verdicts:
+            remarks = {
+                "Passed only on retry (flaky)": run.flaky,
+                "Not checked for lost writes": run.lost is None,
+                "Lost writes although no machine failed": run.lost and run.only_maintenance,
+                f"Passed, but {summary_text.left_out(run)}": summary_text.left_out(run),
+            }
+            for remark in filter(remarks.get, remarks):
+                names[remark].append(test_case.name)
+    return (f"{remark}: {overview.first_names(each)}." for remark, each in names.items())
+
+
+def _probe_notes(result: BatchResult) -> Iterator[str]:
+    if not tables.losses(result.test_cases).rows and result.probes:
+        yield from (*batch_text.conclusions(result.probes), *batch_text.notes(result.probes))
+        return
+    yield from batch_text.unmeasured(result.probes)
+    for each in result.probes:
+        if each.without_replicas and (result.configuration or each.gave_up_s is not None):
+            yield f"{each.title}: {each.without_replicas}"

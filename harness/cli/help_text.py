@@ -1,0 +1,78 @@
+"""Formats the help of a subcommand, with its options under headings and with examples at the end."""
+
+import click
+
+_HEADINGS = {
+    "What to test": "--system --config --mode --scenario --fault --probe --full --bug --no-hints --nodes --set",
+    "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
+    "--scheduler",
+    "How to run": "--seed --seeds --repeat --times --time-limit --budget --jobs --shrink --resume --trust --list",
+    "Verdict and exit code": "--expect-no-loss --allow-skipped --fail-on --exit-codes",
+    "Output": "--verbose --json --results --directory --name --max-size --help",
+}
+
+_FEW_OPTIONS = 12
+"""A command with at most this many options lists them without headings."""
+
+EXAMPLES = {
+    "verify": "Test every mode of the built-in reference store.",
+    "verify --mode async --scenario primary-destroyed": "Run one test case.",
+    "verify --system postgresql --config postgresql.conf": "Find the settings in your file that lose writes.",
+    "verify --system postgresql --config postgresql.conf --probe": "Only measure what a commit waits for.",
+    "run scenario.yaml": "Run a scenario once.",
+    "run scenario.yaml --backend sim --repeat 100": "Simulate it with up to 100 seeds, until one fails.",
+    "fuzz --budget 10m": "Fuzz the reference store for ten minutes.",
+    "fuzz --bug promote-the-shortest-log --seeds 100": "Find a planted bug, and shrink the failing scenario.",
+    "nightly plan.yaml --list": "Validate a plan, and list its test cases.",
+    "nightly plan.yaml --budget 6h": "Run the plan for at most six hours.",
+    "check runs/latest -v": "Show the latest result in full detail.",
+    "export runs/latest": "Write the history of the latest run as EDN.",
+    "list scenarios": "List the built-in scenarios.",
+    "list faults partition": "Describe one fault and its options.",
+    "system new mydb": "Create an adapter in the directory mydb.",
+    "system check ./mydb/system.py:MydbSystem": "Check that the adapter works.",
+    "system install valkey 9.1.0": "Install one release of a server.",
+    "cluster up --vagrant": "Start three virtual machines.",
+    "cluster status --vagrant": "Show whether the virtual machines are running.",
+    "cluster ssh --vagrant n1": "Log in to the first virtual machine.",
+    "cluster reset --vagrant": "Discard all changes on the virtual machines.",
+    "cluster down --vagrant": "Remove the virtual machines.",
+    "cluster clean --nodes-file hosts.yaml": "Clean up your hosts after a run was killed.",
+    "doctor": "Check this host before the first run.",
+}
+"""Maps the arguments of `acked` to a description of what they do."""
+
+
+def install(command: click.Command) -> click.Command:
+    """Make a command and its subcommands use this format, and return the command."""
+    command.context_class = _HelpContext
+    for each in command.commands.values() if isinstance(command, click.Group) else ():
+        install(each)
+    return command
+
+
+class _HelpContext(click.Context):
+    def get_help(self) -> str:
+        command, formatter = self.command, self.make_formatter()
+        command.format_usage(self, formatter)
+        command.format_help_text(self, formatter)
+        if len(command.params) <= _FEW_OPTIONS:
+            command.format_options(self, formatter)
+        else:
+            self._format_groups(formatter)
+        with formatter.section("Examples"):
+            for arguments, description in EXAMPLES.items():
+                if f"acked {arguments}".startswith(self.command_path):
+                    formatter.write(f"  acked {arguments}\n      {description}\n")
+        return formatter.getvalue().rstrip("\n")
+
+    def _format_groups(self, formatter: click.HelpFormatter) -> None:
+        records = {
+            max(each.opts, key=len): record
+            for each in self.command.get_params(self)
+            if isinstance(each, click.Option) and (record := each.get_help_record(self))
+        }
+        for heading, names in (*_HEADINGS.items(), ("Other options", " ".join(records))):
+            if rows := [records.pop(name) for name in names.split() if name in records]:
+                with formatter.section(heading):
+                    formatter.write_dl([(name.ljust(22), text) for name, text in rows], col_max=22)

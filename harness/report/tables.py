@@ -1,0 +1,112 @@
+"""Computes the compact tables and the counts with which the terminal and the HTML page summarize a batch."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from harness.api.configuration import Copy, MeasuredCopy
+from harness.history.record.batch_result import ProbeAnswer, TestCaseResult, TestCaseState
+from harness.scenario.builtin.probe import PROBE
+from harness.verdict import NOT_APPLICABLE, Verdict
+
+
+class Entry(NamedTuple):
+    """One value in a `Table`."""
+
+    text: str
+    verdict: Verdict | None = None
+    """None if the value does not affect the verdict. A permitted loss has the verdict `passed`."""
+    legend: tuple[str, ...] = ()
+    """An explanation of each symbol in `text`."""
+    test_case: TestCaseResult | None = None
+
+
+class Table(NamedTuple):
+    """A table with one column for each mode. Every row has one entry for each column."""
+
+    title: str
+    columns: tuple[str, ...]
+    rows: Mapping[str, tuple[Entry, ...]]
+
+    @property
+    def legend(self) -> list[str]:
+        """The explanations of the symbols that occur in the table."""
+        return sorted({line for row in self.rows.values() for entry in row for line in entry.legend})
+
+
+_ABSENT = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
+
+_COUNTED_AS = {
+    TestCaseState.ERROR: "ended in an error",
+    TestCaseState.KNOWN: "had only known findings",
+    TestCaseState.FLAKY: "passed on retry",
+    TestCaseState.WAITING: "deferred",
+    TestCaseState.INAPPLICABLE: NOT_APPLICABLE,
+}
+
+
+def counts(test_cases: Sequence[TestCaseResult]) -> dict[TestCaseState, str]:
+    """Return a phrase such as "99 passed" for each state that occurs, the most severe state first."""
+    return describe_counts(Counter(each.state for each in test_cases))
+
+
+def describe_counts(found: Mapping[TestCaseState, int]) -> dict[TestCaseState, str]:
+    """Like `counts`, for states that have already been counted."""
+    return {
+        each: f"{found[each]} {_COUNTED_AS.get(each, each.outcome)}"
+        for each in TestCaseState
+        if each in found
+    }
+
+
+def losses(test_cases: Sequence[TestCaseResult]) -> Table:
+    """Return the number of lost writes for each scenario and mode. Only `acked verify` produces any rows."""
+    entries = {(each.row, each.column): _loss(each) for each in test_cases if each.row not in ("", PROBE)}
+    return _table("Writes lost", entries)
+
+
+def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
+    """Return the copies for which each mode waits before it acknowledges a write."""
+    entries = {
+        (str(each.copy), probe.title): _wait(each) for probe in probes for each in probe.measurement.copies
+    }
+    return _table("An acknowledgement waits for", entries)
+
+
+def _table(title: str, entries: Mapping[tuple[str, str], Entry]) -> Table:
+    columns = tuple(dict.fromkeys(column for _, column in entries))
+    rows = {row: tuple(entries.get((row, column), _ABSENT) for column in columns) for row, _ in entries}
+    return Table(title, columns, rows)
+
+
+def _loss(test_case: TestCaseResult) -> Entry:
+    state, run = test_case.state, test_case.example
+    lost = run.lost if run else None
+    if not state.counts and not lost:
+        return _ABSENT._replace(test_case=test_case)
+    if state in (TestCaseState.NOT_RUN, TestCaseState.SKIPPED, TestCaseState.ERROR):
+        return Entry(state.outcome, state.verdict, test_case=test_case)
+    symbols = {
+        "! failed": state is TestCaseState.FAILING,
+        "? inconclusive": state is TestCaseState.INCONCLUSIVE,
+        "* permitted by the mode": lost and state.verdict is Verdict.PASSED,
+        "~ passed on retry": state is TestCaseState.FLAKY,
+        _ABSENT.legend[0]: not state.counts,
+    }
+    legend = tuple(line for line, applies in symbols.items() if applies)
+    text = ("unknown" if lost is None else str(lost)) + "".join(line[0] for line in legend)
+    return Entry(text, state.verdict if state.counts else None, legend, test_case)
+
+
+def _wait(copy: MeasuredCopy) -> Entry:
+    if copy.measured is None:
+        return Entry("?", Verdict.INCONCLUSIVE if copy.state == "missed" else None, ("? not measured",))
+    if copy.state == "broken":
+        return Entry("too few!" if copy.measured else "no!", Verdict.FAILED, ("! less than guaranteed",))
+    if not copy.measured:
+        return Entry("no", Verdict.PASSED)
+    if copy.copy is Copy.PRIMARY_DISK and "replica" in copy.behaviour:
+        return Entry("yes+", Verdict.PASSED, ("+ or for one more replica's disk",))
+    if copy.measured == copy.nodes:
+        return Entry("yes" if copy.nodes == 1 else "all", Verdict.PASSED)
+    return Entry(copy.behaviour.removeprefix("waits for ").removeprefix("any "), Verdict.PASSED)

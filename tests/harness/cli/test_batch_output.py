@@ -1,0 +1,130 @@
+"""The default output of a batch is short, but hides nothing that limits the meaning of a pass."""
+
+import contextlib
+import io
+import re
+import shlex
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+from msgspec.structs import replace
+
+from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.api.contract import Mode
+from harness.cli import batch_output, command_line, help_text, steps
+from harness.cli.display import Display
+from harness.history.record.batch_result import BatchResult
+from harness.history.record.result import FaultTally
+from harness.scenario.builtin.matrix import Plan
+from harness.verdict import Verdict
+from harness.verify.verification import Verification
+from tests.support.fakes.batch import batch, entry
+
+TWO = Plan(modes=(Mode.SYNC,), fault_scenarios=("primary-destroyed", "primary-restarts"))
+WAITS = MeasuredCopy(
+    copy=Copy.PRIMARY_DISK,
+    nodes=2,
+    guaranteed=1,
+    guarantee="",
+    state="kept",
+    measured=1,
+    behaviour="waits for any 1 of 2",
+)
+
+
+def conclude(plan: Plan, last: dict[str, Any] | None, **record: Any) -> BatchResult:
+    """Conclude a batch of passing runs. `last` changes the summary of the last run, and None omits that run."""
+    suite, entries = Verification(plan), []
+    for run in suite.runs:
+        lost = 111 if run.known_bad_for else 0
+        made = run.annotate(entry(run.name, acknowledged=900, looked_for=900, lost=lost, permitted=lost))
+        fields = {
+            "mode": run.scenario.mode,
+            "backend": run.scenario.backend,
+            "failovers": int(plan.nodes > 1),
+        }
+        if run.fault == "probe":
+            copies = tuple(
+                replace(WAITS, copy=each, nodes=1 + (each is not Copy.PRIMARY_DISK)) for each in Copy
+            )
+            fields["measurement"] = Measurement(copies=copies[: plan.nodes], behaves_as=run.scenario.mode)
+        if (changes := last if run is suite.runs[-1] else {}) is not None:
+            entries.append(replace(made, summary=replace(made.summary, **{**fields, **changes})))
+    return suite.conclude(batch(*entries, spent_s=223, **record))
+
+
+def show(result: BatchResult) -> list[str]:
+    with contextlib.redirect_stdout(io.StringIO()) as out:
+        batch_output.show(result, Display(stderr=False), verbose=False)
+    return out.getvalue().splitlines()
+
+
+def test_a_passing_default_matrix_fits_40_lines_of_80_columns() -> None:
+    lines = ["the header", *show(conclude(Plan(), {}))]
+    assert len(lines) <= 40 and max(map(len, lines)) <= 80
+    assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
+    assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
+
+
+def test_columns_that_do_not_fit_continue_below() -> None:
+    lines = show(conclude(replace(TWO, modes=(), backends=("sim", "local")), {}))
+    assert max(map(len, lines)) <= 80
+    assert sum(line.count("0") for line in lines if line.startswith("primary-restarts")) == 2 * len(Mode)
+
+
+@pytest.mark.parametrize(
+    ("last", "entry", "words", "summary"),
+    [
+        (None, "not run", "sync-primary-restarts: no run", "1 not run, 1 passed"),
+        ({"flaky": True}, "0~", "retry (flaky): sync-primary-restarts", "1 passed, 1 passed on retry"),
+        ({"lost": None}, "unknown", "Not checked for lost writes: sync-primary-restarts", "2 passed"),
+        ({"faults": FaultTally(skipped=("kill",))}, "0", "'kill' did not happen", "2 passed"),
+        ({"warnings": ("odd",), "directory": "x"}, "0", "sync-primary-restarts: odd", "2 passed"),
+        ({"skipped": "no root"}, "skipped", "sync-primary-restarts: no root", "1 passed, 1 skipped"),
+        ({"skipped": "no log", "applies": False}, "-", "no log", "1 passed, 1 not applicable"),
+        ({"verdict": Verdict.FAILED}, "0!", "FAILED: sync-primary-restarts", "1 failed, 1 passed"),
+        ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "7?", "INCONCLUSIVE: sync-", "1 inconclusive, 1 passed"),
+        ({"verdict": Verdict.ERROR, "headline": "boom"}, "error", "boom", "1 ended in an error, 1 passed"),
+    ],
+)  # fmt: skip
+def test_anything_but_a_clean_pass_is_shown(
+    last: dict[str, Any] | None, entry: str, words: str, summary: str
+) -> None:
+    lines = show(conclude(TWO, last, allow_skipped=True))
+    assert lines[3].split(maxsplit=1) == ["primary-restarts", entry]
+    assert words in "\n".join(lines) and lines[-1] == f"{summary} in 3m 43s"
+
+
+def test_the_summary_of_an_incomplete_batch_does_not_look_like_a_pass() -> None:
+    lines = show(conclude(TWO, {}, finished=False))
+    assert "- the batch has not finished" in lines and lines[-1] == "INCONCLUSIVE: 2 passed in 3m 43s"
+
+
+def test_the_output_for_a_single_node_mentions_no_replication_and_no_other_mode() -> None:
+    text = "\n".join(show(conclude(Plan(system="postgresql", nodes=1), {})))
+    assert "scenarios that need more than one node" in text
+    assert not re.findall(".*(?:replica|promot|failover|semi_sync|quorum).*", text)
+
+
+def test_the_repeat_command_names_the_hosts_only_for_a_backend_that_uses_them() -> None:
+    hosts = ("--node", "a@b", "--ask-password")
+    assert " run s.yaml --node a@b --ask-password" in steps.repeat_command(Path("s.yaml"), "ssh", hosts)
+    assert steps.repeat_command(Path("s.yaml"), "sim", hosts).endswith(" run s.yaml")
+
+
+@pytest.mark.parametrize("name", sorted(command_line.cli.commands))
+def test_the_help_of_each_command_ends_with_examples(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert command_line.main([name, "--help"]) == 0
+    out = capsys.readouterr().out
+    assert out.split("\n\n")[-1].startswith(f"Examples:\n  acked {name}")
+    assert "Other options" not in out and ("What to test:" in out) == ("--max-size" in out)
+
+
+@pytest.mark.parametrize("example", help_text.EXAMPLES)
+def test_each_example_is_a_valid_command_line(example: str) -> None:
+    command, words = command_line.cli, shlex.split(example)
+    while isinstance(command, click.Group):
+        command = command.get_command(click.Context(command), words.pop(0))
+    command.make_context("acked", words)

@@ -1,10 +1,5 @@
-# Each target needs nothing but make on a fresh Debian or Ubuntu. As root it installs what is missing; an ordinary user
-# is told what to install.
-#
-#   make verify ARGS="--mode sync --seed 7"     options for `acked verify`
-#   make test PYTEST_ARGS="-k schema"           options for pytest
-#   make test PYTHON=python3.12                 another Python (3.11 to 3.14)
-#   make vm ARGS="--mode sync"                  the same as `make verify`, on three virtual machines (as root)
+# Run `make help` to list the targets. On Debian or Ubuntu, they need nothing but make: as root they install any
+# missing packages, and otherwise they name them.
 
 ifneq ($(shell uname -s),Linux)
 $(error Acked needs Linux. Run it in a virtual machine or a container)
@@ -26,110 +21,79 @@ PYTEST := pytest --numprocesses $(WORKERS)
 # Tests start thousands of interpreters. Without bytecode, each would compile Acked again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install verify test test-system test-long test-newest test-vm docs databases grouping black-box probe-table \
-	test-planted-bugs test-known-bad planted-bugs known-bad track-record reference schemas constraints vm clean
+.PHONY: help verify vm install test test-system test-long test-newest test-vm test-planted-bugs test-known-bad \
+	databases docs constraints clean
 
-install:
+##@ Use Acked
+
+help: ## Show this list
+	@echo 'Usage: make TARGET [ARGS="--mode sync"] [PYTEST_ARGS="-k x"] [PYTHON=python3.12]'
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) ":" } /^[a-z%-]+:.*## / { sub("%", "EXTRA"); printf "  %-18s %s\n", $$1, $$2 }' Makefile
+	@printf '\nRun `make -C docs` to list the targets that regenerate documentation.\n'
+
+verify: install ## Test each replication mode in each fault scenario
+	@$(VENV)/bin/python .ci/verify.py $(ARGS)
+
+vm: install ## Do the same on three virtual machines (needs root)
+	@.ci/vm $(RUN) harness verify --backend vagrant $(ARGS)
+
+install: ## Install Acked into .venv
 	@.ci/host run
 	@.ci/host venv $(VENV)
 
-# Adds an extra of pyproject.toml to the environment: `make install-databases` adds the drivers.
-install-%:
+install-%: ## Add an extra; install-databases adds the database drivers
 	@.ci/host venv $(VENV) $*
 
-verify: install
-	@$(VENV)/bin/python .ci/verify.py $(ARGS)
+##@ Develop Acked
 
-# The quick tests, and some real runs of the main job (tests/conftest.py).
-test: install-test
+test: install-test ## Run ruff, mypy and the quick tests
 	@.ci/host test
 	$(RUN) ruff check .
 	$(RUN) ruff format --check .
 	$(RUN) mypy
 	$(RUN) $(PYTEST) --target test $(PYTEST_ARGS)
 
-# All other tests. They need database servers, a browser and more time.
-test-system: install-test-system
+test-system: install-test-system ## Run the tests that need database servers or a browser
 	@.ci/host test-system
 	$(RUN) harness system install mysql 8.4.2
 	$(RUN) $(PYTEST) --target test-system $(PYTEST_ARGS)
 
-# What the two targets above leave out: the rest of each sweep, and new examples (tests/support/effort.py).
-test-long: install-test-system
+test-long: install-test-system ## Run all tests with all parameters and new random examples
 	@.ci/host test-system
 	@.ci/host databases
 	$(RUN) harness system install mysql 8.4.2
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)
 
-# A selection on conda-forge's Python 3.14, which lacks some of the system calls that other builds have.
-test-newest: install-test
+# conda-forge's build lacks some of the system calls that other builds of Python have.
+test-newest: install-test ## Run some of the tests on conda-forge's Python 3.14
 	@.ci/host run
 	@.ci/newest $(PYTEST_ARGS)
 
-# Injectors, planted bugs and the cluster's life on virtual machines (as root).
-test-vm: install-test
+test-vm: install-test ## Run the tests that need virtual machines (needs root)
 	@.ci/host run
 	@ACKED_VM=1 .ci/vm $(RUN) pytest --verbose --durations=10 tests/system/vm $(PYTEST_ARGS)
 
-# Searches for each planted bug, and checks that the correct store passes: ARGS="--bug NAME".
-test-planted-bugs: install
+# ARGS="--bug NAME" selects one bug.
+test-planted-bugs: install ## Check that fuzzing finds each planted bug
 	$(RUN) tests.support.campaigns.planted_bugs $(ARGS)
 
-# Checks that each fault scenario fails with its known-bad configurations: ARGS="--system redis --repeat 3".
-test-known-bad: install-databases
+# ARGS="--system redis --repeat 3" selects one system, and repeats each run.
+test-known-bad: install-databases ## Check that each known-bad configuration is detected
 	$(RUN) tests.support.campaigns.known_bad $(ARGS)
 
-docs: install-docs
+docs: install-docs ## Build the manual in build/docs
 	$(RUN) sphinx --quiet --fail-on-warning docs build/docs
-	@echo "The documentation: build/docs/index.html"
+	@echo "Manual: build/docs/index.html"
 
-# Installs the real databases and runs each known issue of the track record once (as root). A second call resumes.
-databases: install-databases
+# This installs the database servers. A second call resumes the first.
+databases: install-databases ## Reproduce the known issues of real databases (needs root)
 	@.ci/host databases
 	$(RUN) tests.support.campaigns.track_record --install --third-party --resume runs/databases $(ARGS)
 
-# Writes the table of docs/explanation/track-record.md from the last `make databases`.
-track-record: install
-	$(RUN) tests.support.pages.track_record docs/explanation/track-record.md < runs/databases/batch.json
-
-# How well the findings of each planted bug fall into one group: ARGS="BUG BUG".
-grouping: install-test
-	@$(RUN) tests.support.campaigns.grouping runs/grouping $(ARGS)
-
-# Searches for the planted bugs, and writes their table into docs/explanation/planted-bugs.md: ARGS="--backend local".
-planted-bugs: install
-	set -o pipefail; $(RUN) tests.support.campaigns.planted_bugs --json $(ARGS) | $(RUN) tests.support.pages.planted_bugs docs/explanation/planted-bugs.md
-
-# Measures the known-bad configurations, and writes their table into docs/explanation/planted-bugs.md (as root).
-# A second call resumes. ARGS="quiet reference" measures only that host and that system.
-known-bad: install-databases
-	@.ci/host test-system
-	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/known-bad $(ARGS)
-
-# Checks simulated runs with and without node events, and prints the tables of docs/explanation/verdicts.md: ARGS="RUNS FIRST".
-black-box: install-test
-	@$(RUN) tests.support.campaigns.black_box $(or $(ARGS),5000)
-
-# Probes every shipped system as root, and writes the table of docs/explanation/probe.md. It resumes: ARGS="DIRECTORY NAME...".
-probe-table: install-databases
-	@$(RUN) tests.support.pages.probe $(or $(ARGS),results/measured)
-
-# Writes the generated parts of docs/reference again, after a change of commands, faults, workloads or settings.
-reference: install-databases
-	$(RUN) tests.support.pages.reference
-
-# Writes the published JSON schemas again, after a change of the records.
-schemas: install
-	for file in docs/schemas/*.json; do $(RUN) harness list schemas $$(basename $$file .json) > $$file || exit; done
-
-# Pins the newest version of every package in .ci/constraints.txt. They must fit the oldest Python that we support,
-# which is Debian 12's 3.11.2. Some packages refuse it, and accept a later 3.11.
-constraints:
+# The versions must support Debian 12's Python 3.11.2. Some packages require a later 3.11.
+constraints: ## Pin the newest dependencies in .ci/constraints.txt
 	@PYTHON=$${PYTHON:-/usr/bin/python3.11} .ci/host constraints
 
-vm: install
-	@.ci/vm $(RUN) harness verify --backend vagrant $(ARGS)
-
-clean:
+clean: ## Delete .venv, caches and build output
 	rm -rf $(VENV) .cache build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -1,5 +1,5 @@
-# Acked's own nightly run on virtual machines: every mode against every failure, and against every variant of every fault.
-# A run takes about a minute, so the single faults take turns.
+# Acked's own nightly run on virtual machines: every mode in every fault scenario and with every single fault.
+# A run takes about a minute, so each nightly run covers only some of the single faults, in rotation.
 name: acked-vms
 budget: 270m
 run_limit: 15m
@@ -27,7 +27,7 @@ matrix:
     backend: [vagrant]
     set: {time_limit_s: 12}
     rotate: true
-  - faults: [disk-full] # the store meets a full disk only when it needs a new file for its log
+  - faults: [disk-full] # the store notices a full disk only when it needs a new file for its log
     backend: [vagrant]
     set: {time_limit_s: 12, settings.segment_kb: 16}
     rotate: true

@@ -1,5 +1,5 @@
-# Acked's own nightly run: the failures, the example scenarios with real processes and in simulation, and generated faults.
-# The file mirror gets the failures and generated faults, too.
+# Acked's own nightly run: the fault scenarios, the example scenarios and fuzzing, on the reference store.
+# The last two entries run the fault scenarios and fuzzing on the file mirror.
 name: acked
 budget: 60m
 jobs: 2

@@ -1,6 +1,6 @@
-"""Runs `acked verify` with the options that this host needs to give a report, and with the user's.
+"""Runs `acked verify` for `make verify`, and adds the options that a restricted host needs.
 
-`acked verify` itself never changes the backend, and never forgives a skipped test case.
+`acked verify` itself never changes the backend, and by default does not pass if a test case was skipped.
 """
 
 import os
@@ -10,7 +10,7 @@ from harness.files import Scratch
 from nodes.backends.local import LocalBackend
 
 
-def choose(given: set[str]) -> tuple[list[str], str]:
+def fallback_options(given: set[str]) -> tuple[list[str], str]:
     """Return the options to add to those that the user has `given`, and the line that explains them."""
     if given & {"--backend", "--node", "--nodes-file", "--help"}:
         return [], ""
@@ -21,10 +21,10 @@ def choose(given: set[str]) -> tuple[list[str], str]:
         return ["--backend=sim"], f"The matrix runs on simulated machines, because {'; '.join(needed)}\n"
     if failed and not needed:
         what, why = " or ".join(check.what for check in failed), failed[0].detail
-        return ["--allow-skipped"], f"The verdict leaves out the test cases that need {what}, because {why}\n"
+        return ["--allow-skipped"], f"The verdict excludes the test cases that need {what}, because {why}\n"
     return [], ""
 
 
-added, line = choose({each.partition("=")[0] for each in sys.argv[1:]})
+added, line = fallback_options({each.partition("=")[0] for each in sys.argv[1:]})
 sys.stderr.write(line)
 os.execl(sys.executable, sys.executable, "-m", "harness", "verify", *added, *sys.argv[1:])  # noqa: S606

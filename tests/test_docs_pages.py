@@ -30,7 +30,7 @@ def code(text: str) -> list[str]:
 
 def test_the_generated_parts_are_current() -> None:
     for page, text in reference.current_pages().items():
-        assert PAGES[page] == text, f"{page.name} is stale: run `make reference`"
+        assert PAGES[page] == text, f"{page.name} is stale: run `make -C docs reference`"
 
 
 def test_every_link_and_anchor_resolves() -> None:
@@ -49,6 +49,7 @@ def test_every_page_that_the_code_names_exists() -> None:
     directories = ("harness", "nodes", "checkers", "faults", "tests", "vagrant", ".ci", ".github")
     files = [
         ROOT / "Makefile",
+        ROOT / "docs/Makefile",
         *(path for directory in directories for path in (ROOT / directory).rglob("*")),
     ]
     named = {
@@ -67,9 +68,10 @@ def test_every_path_and_make_target_that_a_page_names_exists() -> None:
         re.findall(r"(?<![\w/.])(?:harness|nodes|checkers|faults|tests|docs|\.ci)/[\w/.-]*", snippets)
     )
     assert paths and [path for path in paths if not (ROOT / path).exists()] == []
-    targets = set(re.findall(r"^(?:sudo )?make ([a-z-]+)", snippets, re.MULTILINE))
-    known = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    assert targets and targets <= {*known, "install-databases"}
+    for command, file in (("make", "Makefile"), ("make -C docs", "docs/Makefile")):
+        targets = set(re.findall(rf"^(?:sudo )?{command} ([a-z][a-z-]+)", snippets, re.MULTILINE))
+        known = re.findall(r"^([a-z-]+):", (ROOT / file).read_text(), re.MULTILINE)
+        assert targets and targets <= {*known, "install-databases"}
 
 
 def test_every_command_and_option_that_a_page_names_exists() -> None:

@@ -1,4 +1,4 @@
-# The same on every backend: a primary that is killed, then a primary that is cut off.
+# A scenario for comparing backends. It kills the primary, and then isolates the next primary.
 name: side-by-side
 mode: quorum
 time_limit_s: 15

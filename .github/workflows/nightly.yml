@@ -1,5 +1,5 @@
-# Every night: Acked's own two plans with their history pages, every shape and target of the matrix, the search,
-# the self-test, the known-bad configurations, the long tests, the tests on virtual machines, and the real databases.
+# Runs Acked's two nightly plans and publishes their reports. The other jobs run the tests that are too slow for
+# every push: the full matrix, fuzzing, planted bugs, known-bad configurations, virtual machines and real databases.
 name: nightly
 
 on:
@@ -10,19 +10,19 @@ on:
 permissions:
   contents: read
 
-concurrency: acked # a nightly run must see the nightly run before it
+concurrency: acked # runs must not overlap, because each is compared with the previous one
 
 jobs:
   vms:
     runs-on: ubuntu-24.04 # x64 runners have KVM
     timeout-minutes: 360 # keep the plan's budget well below this
-    container: # Ubuntu has no package of Vagrant
+    container: # Ubuntu does not package Vagrant
       image: debian:12
       options: --privileged --init --volume /dev:/dev
     env:
       RUN_NAME: ${{ github.run_number }}.${{ github.run_attempt }}-vms
     steps:
-      - name: Install what the actions need # without zstd, this job and the next would not share a cache
+      - name: Install prerequisites # without zstd, this job and the next would not share a cache
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make zstd
       - uses: actions/checkout@v7
         with:
@@ -32,18 +32,18 @@ jobs:
           git config --global --add safe.directory "$PWD" # so that the nightly run can record commits
           .ci/host vm
           make install
-      - name: Restore the earlier nightly runs # the box is not cached, because it holds a private key
+      - name: Restore earlier results # the box is not cached, because it contains a private key
         uses: actions/cache/restore@v6
         with:
           path: nightly
           key: nightly-${{ env.RUN_NAME }}
           restore-keys: nightly-
-      - name: Run the nightly run
+      - name: Run the plan
         run: .venv/bin/acked nightly .ci/nightly-vms.yaml --name "$RUN_NAME" --results nightly/vms
       - name: Write the job summary
         if: always()
         run: cat "nightly/vms/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nightly runs
+      - name: Save the results
         if: always()
         uses: actions/cache/save@v6
         with:
@@ -59,7 +59,7 @@ jobs:
             nightly/vms/${{ env.RUN_NAME }}/batch.json
 
   nightly:
-    needs: vms # the cache brings its results here, to be published
+    needs: vms # this job restores the results of that job from the cache, and publishes them
     if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
@@ -73,20 +73,20 @@ jobs:
           persist-credentials: false
       - name: Install Acked
         run: sudo make install
-      - name: Restore the earlier nightly runs
+      - name: Restore earlier results
         uses: actions/cache/restore@v6
         with:
           path: nightly
           key: nightly-${{ env.RUN_NAME }}
           restore-keys: nightly-
-      - name: Run the nightly run
+      - name: Run the plan
         run: sudo .venv/bin/acked nightly .ci/nightly.yaml --name "$RUN_NAME"
       - name: Write the job summary
         if: always()
         run: |
           sudo chown -R "$(id -u)" nightly
           cat "nightly/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nightly runs
+      - name: Save the results
         if: always()
         uses: actions/cache/save@v6
         with:
@@ -120,7 +120,7 @@ jobs:
 
   pages:
     needs: nightly
-    if: ${{ !cancelled() && needs.nightly.outputs.pages }} # a red nightly run is published too
+    if: ${{ !cancelled() && needs.nightly.outputs.pages }} # failed runs are published too
     runs-on: ubuntu-24.04
     permissions:
       pages: write
@@ -153,12 +153,12 @@ jobs:
         if: always()
         with:
           name: report
-          path: | # the link would upload the last run twice
+          path: | # runs/latest is a symbolic link, which would be uploaded as a second copy
             runs/
             !runs/latest
           if-no-files-found: error
 
-  search:
+  fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 340
     steps:
@@ -166,16 +166,16 @@ jobs:
         with:
           persist-credentials: false
       - run: sudo make install
-      - name: Search for an hour, with other seeds each night
+      - name: Fuzz for an hour with new seeds
         run: .venv/bin/acked fuzz --budget 1h --seed "${GITHUB_RUN_NUMBER}000000"
-      - name: Find every planted bug, and get no false positive on the correct store
+      - name: Check that every planted bug is found and that the correct store passes
         if: ${{ !cancelled() }}
         run: .venv/bin/python -m tests.support.campaigns.planted_bugs
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: search
-          path: | # the link would upload the last run twice
+          name: fuzz
+          path: | # runs/latest is a symbolic link, which would be uploaded as a second copy
             runs/
             !runs/latest
           if-no-files-found: error
@@ -196,13 +196,13 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/host test-system && make install-databases
-      - name: Catch each known-bad configuration three times
+      - name: Detect each known-bad configuration three times
         run: .venv/bin/python -m tests.support.campaigns.known_bad --backend local --system ${{ matrix.system }} --repeat 3
       - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: known-bad-${{ matrix.system }}
-          path: | # the link would upload the last run twice
+          path: | # runs/latest is a symbolic link, which would be uploaded as a second copy
             runs/
             !runs/latest
           if-no-files-found: error
@@ -229,7 +229,7 @@ jobs:
   databases:
     runs-on: ubuntu-24.04
     timeout-minutes: 340
-    container: # the cases are about the versions that Debian 12 ships
+    container: # the known issues depend on the versions that Debian 12 ships
       image: debian:12
       options: --privileged --init --volume /dev:/dev
     strategy:
@@ -242,7 +242,7 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/host databases && make install-databases
-      - name: Run each case ten times # not through make, which turns every exit code into 2
+      - name: Reproduce each known issue ten times # not through make, which turns every exit code into 2
         run: .venv/bin/python -m tests.support.campaigns.track_record --install --third-party ${{ matrix.system }} --repeat 10
       - name: Run each safe configuration for 20 minutes
         if: ${{ !cancelled() }}
@@ -251,7 +251,7 @@ jobs:
         if: always()
         with:
           name: track-record-${{ matrix.system }}
-          path: | # the link would upload the last run twice
+          path: | # runs/latest is a symbolic link, which would be uploaded as a second copy
             runs/
             !runs/latest
           if-no-files-found: error

@@ -1,4 +1,4 @@
-# Every push and pull request: the README's test commands, on each Python that Acked supports.
+# Runs the tests for every push and pull request, on each supported version of Python.
 name: test
 
 on:
@@ -17,7 +17,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 70
-    container: # the tests of databases are about Debian 12's versions, and Ubuntu's Chromium is a snap
+    container: # the database tests expect Debian 12's versions, and Ubuntu's Chromium is a snap
       image: python:${{ matrix.python }}-bookworm
       options: --privileged --init --volume /dev:/dev
     strategy:

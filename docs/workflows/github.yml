@@ -1,6 +1,6 @@
-# Acked every night. Save this file as .github/workflows/acked.yml.
+# Runs Acked nightly. Save this file as .github/workflows/acked.yml.
 # It needs acked/nightly.yaml, acked/nightly-vms.yaml, acked/requirements.txt, and Settings > Pages > Source: GitHub
-# Actions. To do without virtual machines, delete the job `vms` and the line `needs: vms`.
+# Actions. If you do not need virtual machines, delete the job `vms` and the line `needs: vms`.
 name: acked
 
 on:
@@ -11,19 +11,19 @@ on:
 permissions:
   contents: read
 
-concurrency: acked # a nightly run must see the nightly run before it
+concurrency: acked # runs must not overlap, because each is compared with the previous one
 
 jobs:
   vms:
     runs-on: ubuntu-24.04 # x64 runners have KVM
     timeout-minutes: 360 # keep the plan's budget well below this
-    container: # Ubuntu has no package of Vagrant
+    container: # Ubuntu does not package Vagrant
       image: debian:12
       options: --privileged --init --volume /dev:/dev
     env:
       RUN_NAME: ${{ github.run_number }}.${{ github.run_attempt }}-vms
     steps:
-      - name: Install what the actions need # without zstd, this job and the next would not share a cache
+      - name: Install prerequisites # without zstd, this job and the next would not share a cache
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make zstd
       - uses: actions/checkout@v7
         with:
@@ -39,18 +39,18 @@ jobs:
             qemu-utils mmdebstrap syslinux fdisk mtools openssh-client
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
-      - name: Restore the earlier nightly runs # the box is not cached, because it holds a private key
+      - name: Restore earlier results # the box is not cached, because it contains a private key
         uses: actions/cache/restore@v6
         with:
           path: nightly
           key: nightly-${{ env.RUN_NAME }}
           restore-keys: nightly-
-      - name: Run the nightly run
+      - name: Run the plan
         run: .venv/bin/acked nightly acked/nightly-vms.yaml --name "$RUN_NAME" --results nightly/vms
       - name: Write the job summary
         if: always()
         run: cat "nightly/vms/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nightly runs
+      - name: Save the results
         if: always()
         uses: actions/cache/save@v6
         with:
@@ -66,7 +66,7 @@ jobs:
             nightly/vms/${{ env.RUN_NAME }}/batch.json
 
   nightly:
-    needs: vms # the cache brings its results here, to be published
+    needs: vms # this job restores the results of that job from the cache, and publishes them
     if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     timeout-minutes: 360 # keep the plan's budget well below this
@@ -85,20 +85,20 @@ jobs:
             python3-venv
           python3 -m venv .venv
           .venv/bin/pip install -r acked/requirements.txt
-      - name: Restore the earlier nightly runs
+      - name: Restore earlier results
         uses: actions/cache/restore@v6
         with:
           path: nightly
           key: nightly-${{ env.RUN_NAME }}
           restore-keys: nightly-
-      - name: Run the nightly run
+      - name: Run the plan
         run: sudo .venv/bin/acked nightly acked/nightly.yaml --name "$RUN_NAME"
       - name: Write the job summary
         if: always()
         run: |
           sudo chown -R "$(id -u)" nightly
           cat "nightly/$RUN_NAME/summary.md" >> "$GITHUB_STEP_SUMMARY"
-      - name: Save the nightly runs
+      - name: Save the results
         if: always()
         uses: actions/cache/save@v6
         with:
@@ -132,7 +132,7 @@ jobs:
 
   pages:
     needs: nightly
-    if: ${{ !cancelled() && needs.nightly.outputs.pages }} # a red nightly run is published too
+    if: ${{ !cancelled() && needs.nightly.outputs.pages }} # failed runs are published too
     runs-on: ubuntu-24.04
     permissions:
       pages: write

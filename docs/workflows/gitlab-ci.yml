@@ -1,16 +1,16 @@
-# Acked every night. Include this file in .gitlab-ci.yml, and add a pipeline schedule.
-# It needs acked/nightly.yaml, acked/requirements.txt, GitLab 17.6, and for local machines a privileged runner.
+# Runs Acked nightly. Include this file in .gitlab-ci.yml, and add a pipeline schedule.
+# It needs acked/nightly.yaml, acked/requirements.txt, GitLab 17.6, and a privileged runner for the local backend.
 
 .acked:
   image: debian:12
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule" || $CI_PIPELINE_SOURCE == "web"
 
-# GitLab publishes Pages only from a job that succeeds, so this job hands its exit code to the next.
+# GitLab publishes Pages only from a job that succeeds, so this job passes Acked's exit code to the next job.
 acked-nightly:
   extends: .acked
   timeout: 3h # keep the plan's budget well below this
-  resource_group: acked # a nightly run must see the nightly run before it
+  resource_group: acked # runs must not overlap, because each is compared with the previous one
   cache:
     key: acked-nightly
     paths: [nightly]

@@ -1,5 +1,5 @@
-# A first plan for virtual machines. It runs as it is; add your own system under `systems`.
-# A run takes about a minute. The test cases that do not fit into the budget wait for the next nightly runs.
+# An example plan for virtual machines. It runs as it is; add your own system under `systems`.
+# A run takes about a minute. The test cases that do not fit into the budget are deferred to later nightly runs.
 budget: 1h
 run_limit: 15m
 keep: {size: 300M}

@@ -1,4 +1,4 @@
-# A first plan for `acked nightly`. It runs as it is; replace the matrix with your own scenarios and systems.
+# An example plan for `acked nightly`. It runs as it is; replace the matrix with your own scenarios and systems.
 budget: 30m
 seeds: {fixed: [1, 2]}
 keep: {size: 500M}

@@ -177,7 +177,7 @@ def files_named(scenario: "Scenario") -> tuple[str, ...]:
 
 
 class Scenario(Struct, frozen=True, kw_only=True):
-    """The description of one run. `make reference` copies the docstrings of the fields into the documentation."""
+    """The description of one run. `make -C docs reference` copies the fields' docstrings into the manual."""
 
     name: str
     """letters, digits, `.`, `_` and `-`; it names the run's directory"""

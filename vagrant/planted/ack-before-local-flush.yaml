@@ -1,4 +1,4 @@
-# The primary counts as durable what is only in its page cache. Slow flushes expose the early acknowledgement.
+# The primary treats entries in its page cache as durable. Slow flushes expose the early acknowledgement.
 name: ack-before-local-flush
 mode: quorum
 time_limit_s: 12

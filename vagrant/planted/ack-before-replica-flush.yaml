@@ -1,4 +1,4 @@
-# Replicas confirm what is only in their page caches. Slow flushes expose the early acknowledgement.
+# Replicas confirm entries that are only in their page caches. Slow flushes expose the early acknowledgement.
 name: ack-before-replica-flush
 mode: sync
 time_limit_s: 12

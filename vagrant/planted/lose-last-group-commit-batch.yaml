@@ -1,5 +1,5 @@
-# What is written while a flush is under way counts as flushed by it. It is not, and a power cut shows it. Flushes take
-# longer than cutting the power of all nodes, so each node loses power during a flush.
+# The store wrongly treats entries that were written during a flush as flushed, so a power cut loses them. Flushes
+# take longer than cutting the power of all nodes, so each node loses power during a flush.
 name: lose-last-group-commit-batch
 mode: sync
 time_limit_s: 15

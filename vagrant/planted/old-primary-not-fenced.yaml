@@ -1,6 +1,6 @@
-# A primary is cut off with writes that nobody else has. It is paused, and the others replace it. When it wakes, it goes
-# on as the primary: its log is longer than the new primary's, so it voted for nobody.
-# The lease outlasts the proof of the partition, which takes seconds on a slow machine.
+# The primary is isolated with writes that no replica has. It is paused, and the replicas elect a new primary. When it
+# resumes, it still acts as the primary, because its log is longer and it did not vote.
+# The lease is long because collecting evidence of the partition takes seconds on a slow machine.
 name: old-primary-not-fenced
 mode: quorum
 time_limit_s: 19

@@ -1,4 +1,4 @@
-"""Describes what adapters import from `harness.api`, from its docstrings, for `make reference`."""
+"""Describes what adapters import from `harness.api`, from its docstrings, for `make -C docs reference`."""
 
 import ast
 import enum

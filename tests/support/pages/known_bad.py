@@ -1,4 +1,4 @@
-"""Runs the known-bad configurations on real processes, and writes a table of the results, for `make known-bad`.
+"""Runs the known-bad configurations on real processes, and tabulates the results, for `make -C docs known-bad`.
 
 python -m tests.support.pages.known_bad PAGE DIRECTORY [quiet] [busy] [SYSTEM...]
 

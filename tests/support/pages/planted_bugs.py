@@ -1,4 +1,4 @@
-"""Writes the result of a self-test into docs/explanation/planted-bugs.md, for `make planted-bugs`.
+"""Writes the result of a self-test into docs/explanation/planted-bugs.md, for `make -C docs planted-bugs`.
 
 python -m tests.support.campaigns.planted_bugs --json | python -m tests.support.pages.planted_bugs PAGE
 """

@@ -1,4 +1,4 @@
-"""Writes the parts of docs/reference that follow from the code, for `make reference`.
+"""Writes the parts of docs/reference that follow from the code, for `make -C docs reference`.
 
 Each part stands between the lines `<!-- make reference: NAME -->` and `<!-- end -->`.
 """

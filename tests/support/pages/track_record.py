@@ -1,4 +1,4 @@
-"""Writes the results of reproducing known issues into docs/explanation/track-record.md, for `make track-record`.
+"""Writes the results for known issues into docs/explanation/track-record.md, for `make -C docs track-record`.
 
 python -m tests.support.campaigns.track_record --json | python -m tests.support.pages.track_record PAGE
 """

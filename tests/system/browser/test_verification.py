@@ -153,4 +153,4 @@ def test_real_outputs_match_the_published_schemas(directory, tmp_path):
 def test_the_published_schemas_are_current(name, capsys):
     assert main(["list", "schemas", name]) == 0
     published = json.loads((SCHEMAS / f"{name}.json").read_text())
-    assert json.loads(capsys.readouterr().out) == published, "run `make schemas`"
+    assert json.loads(capsys.readouterr().out) == published, "run `make -C docs schemas`"

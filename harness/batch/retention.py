@@ -114,6 +114,8 @@ class Pruner:
         self._root, self._policy, self._known = root, policy, known
         self.kept = {run.directory: run for run in kept}
         """Maps each run's directory, relative to `root`, to the run."""
+        self.pruned_batches: set[Path] = set()
+        """The directories of the batches from which runs were deleted."""
         self._batches: set[Path] = set()
 
     def add_batch(self, batch: Batch) -> None:
@@ -155,6 +157,7 @@ class Pruner:
             path = self._root / self.kept.pop(run.directory).directory
             if (manifest := manifest_of(path.parents[1])).original:
                 discard(manifest, path, scenario=run.verdict is Verdict.PASSED or too_old(run))
+                self.pruned_batches.add(path.parents[1])
 
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
         failure = " ".join((run.test_case, *sorted(cause.key for cause in violations(run))))

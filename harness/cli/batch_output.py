@@ -76,8 +76,7 @@ def show(
 
 def summary_line(result: BatchResult) -> str:
     """Return a line such as "1 failed, 98 passed in 3m 43s". It always starts with the verdict of the batch."""
-    seeds = {TestCaseState.of(verdict): count for verdict, count in result.verdicts.items()}
-    counts = tables.describe_counts(seeds) if seeds else tables.counts(result.test_cases)
+    counts = tables.counts(result)
     agreeing = [state for state in counts if state.counts and state.verdict is result.verdict]
     order = sorted(
         counts, key=lambda state: (state is not TestCaseState.of(result.verdict), state not in agreeing)

@@ -128,6 +128,7 @@ def write(
         nightly_runs=nightly_runs,
         names=sorted(names, key=lambda name: name not in regressions),
         regressions=regressions,
+        states={case.state for each in nightly_runs for case in each.column.cases.values()},
         unreadable=[path.parent.name for path in directories.unreadable_in(root)],
     )
     refuse_foreign_page(root)

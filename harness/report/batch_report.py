@@ -11,7 +11,7 @@ from harness.history import json_lines
 from harness.history.record import run_directory, summary
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.history.record.run_directory import RunInfo
-from harness.report import batch_text, junit, markdown, overview, pages
+from harness.report import batch_text, junit, markdown, overview, pages, tables
 from harness.report.run_page import REPORT_FILE
 
 
@@ -34,11 +34,11 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
     """Return the page. `with_pages` names the directories of the runs that have a page to link to."""
     addresses = {directory: quote(f"{directory}/{REPORT_FILE}") for directory in with_pages}
     examples = overview.examples(result.test_cases)
-    commands = [("Run all of it again", shlex.join(info.command))] if info else []
+    commands = [("Repeat all test cases", shlex.join(info.command))] if info else []
     if result.failed_scenarios_directory:
         commands.append(
             (
-                "Run what failed again",
+                "Repeat the failed test cases",
                 batch_text.rerun_command(Path(result.directory, result.failed_scenarios_directory)),
             )
         )
@@ -47,16 +47,16 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         result=result,
         examples=examples,
         overview=overview,
-        measurements=batch_text,
         words=batch_text,
-        headline=[re.split(r"([\w.-]+)", part) for part in result.headline.split("; ")],
+        headline=re.split(r"([\w.-]+)", result.headline),
+        counts=tables.counts(result),
+        losses=tables.losses(result.test_cases),
+        waits_for=tables.waits_for(result.probes),
         backends=summary.compared_backends(examples),
         side_by_side=summary.side_by_side(examples),
         info=info,
         addresses=addresses,
-        links={
-            test_case.name: test_case.example and addresses.get(test_case.example.directory or "")
-            for test_case in result.test_cases
-        },
+        directories={run.name: run.directory for run in examples},
+        states={test_case.name: test_case.state for test_case in result.test_cases},
         commands=commands,
     )

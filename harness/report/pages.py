@@ -74,7 +74,7 @@ def _engine() -> jinja2.Environment:
         lost=summary_text.lost,
         loss=summary_text.loss,
         saturation=summary_text.saturation,
-        stop=summary_text.stop,
+        upper_first=lambda text: text[:1].upper() + text[1:],
         left_out=summary_text.left_out,
         clock=lambda at_ns: "-" if at_ns is None else f"{at_ns / 1e9:.3f} s",
         unexpected_exits=machine.describe_unexpected_exits,
@@ -96,12 +96,12 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
-    folded, found = set(cause.findings), {cause.checker: list[Finding]()}
+    grouped, found = set(cause.findings), {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
-        found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in folded]
+        found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in grouped]
     return {checker: findings for checker, findings in found.items() if findings}
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:
-    folded = {place for cause in causes for place in cause.findings}
-    return [finding for at, finding in enumerate(check.findings) if (number, at) not in folded]
+    grouped = {place for cause in causes for place in cause.findings}
+    return [finding for at, finding in enumerate(check.findings) if (number, at) not in grouped]

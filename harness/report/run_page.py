@@ -1,5 +1,6 @@
 """Writes the reports of a run: a self-contained HTML page, JUnit XML and a Markdown summary."""
 
+import contextlib
 import os
 import shlex
 from collections.abc import Callable, Iterator
@@ -46,10 +47,22 @@ class RunFiles(Struct, frozen=True, kw_only=True):
 
     main: tuple[PageLink, ...] = ()
     logs: tuple[PageLink, ...] = ()
+    private: bool = False
+    """True in a nightly run. Its pages are published without the other files, so they must not link to them."""
+
+
+class _BatchProgress(Struct):
+    command: str
 
 
 def files_of(directory: Path) -> RunFiles:
     """Return the links to the files in a run's directory."""
+    with contextlib.suppress(AckedError, OSError):
+        if (
+            json_lines.read_record(directory.parent.parent / PROGRESS_FILE, _BatchProgress).command
+            == "nightly"
+        ):
+            return RunFiles(private=True)
 
     def link(path: Path, text: str) -> PageLink:
         return PageLink(quote(os.fsencode(path.relative_to(directory))), text)

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from harness.api.configuration import Copy, MeasuredCopy
-from harness.history.record.batch_result import ProbeAnswer, TestCaseResult, TestCaseState
+from harness.history.record.batch_result import BatchResult, ProbeAnswer, TestCaseResult, TestCaseState
 from harness.scenario.builtin.probe import PROBE
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -45,9 +45,10 @@ _COUNTED_AS = {
 }
 
 
-def counts(test_cases: Sequence[TestCaseResult]) -> dict[TestCaseState, str]:
-    """Return a phrase such as "99 passed" for each state that occurs, the most severe state first."""
-    return describe_counts(Counter(each.state for each in test_cases))
+def counts(result: BatchResult) -> dict[TestCaseState, str]:
+    """Return a phrase such as "99 passed" for each state, the most severe first. Fuzzing counts seeds."""
+    seeds = {TestCaseState.of(verdict): count for verdict, count in result.verdicts.items()}
+    return describe_counts(seeds or Counter(each.state for each in result.test_cases))
 
 
 def describe_counts(found: Mapping[TestCaseState, int]) -> dict[TestCaseState, str]:

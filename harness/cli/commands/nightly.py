@@ -6,6 +6,7 @@ resume it. The file index.html in the results directory shows the outcome of eac
 --system and --backend replace the systems and backends of every entry in the plan. --set applies to all entries.
 """
 
+import contextlib
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -22,7 +23,7 @@ from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.display import Display, print_result, say, short_path
 from harness.cli.progress import BatchProgress
-from harness.errors import DirectoryError, NodeError, UsageError
+from harness.errors import AckedError, DirectoryError, NodeError, UsageError
 from harness.files import hold
 from harness.history.record import run_directory
 from harness.history.record.batch_result import BatchResult
@@ -31,6 +32,7 @@ from harness.nightly import directories, history_cache, history_page
 from harness.nightly.history import NightlyHistory
 from harness.nightly.plan import USUAL_SHRINK, NightlyPlan, TestCaseList, load_plan
 from harness.nightly.schedule import NightlySuite
+from harness.report import batch_report
 from harness.scenario import fields, overrides
 from harness.scenario.overrides import Override
 from harness.scenario.scenario import Scenario
@@ -160,6 +162,10 @@ def _run(
         )
         progress = BatchProgress(directory, record, total=None, jobs=jobs, verbose=batch.verbose)
         nightly_run = batches.work(suite, progress, settings, batch, remote)
+    for older in pruner.pruned_batches - {directory}:
+        # Remove the links to deleted runs. A nightly run that was killed has no report to rewrite.
+        with contextlib.suppress(AckedError):
+            batch_report.write(older)
     return batches.save(suite.conclude(nightly_run))
 
 

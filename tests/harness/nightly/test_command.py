@@ -285,6 +285,7 @@ def test_the_history_page_has_no_link_to_a_deleted_run():
     plan("reference", keep={"passed": "0s"})
     nightly("--name", "2", code=0)
     assert links() == {"1/report.html", "2/report.html"}
+    assert run not in Path("nightly/1/report.html").read_text()
     plan("reference", keep={"nightly_runs": "0s"})
     nightly("--name", "3", code=0)
     assert links() == {"3/report.html", f"3/{run}"}

@@ -119,7 +119,7 @@ def test_waiting_and_removed_test_cases_are_shown_as_such(tmp_path):
     save(tmp_path, 0, run("gone"))
     save(tmp_path, 1, run("a"), test_cases="ab", rotation=1)
     page = page_of(tmp_path)
-    assert results(page) == ["passed", "waiting for its turn", "passed"]
+    assert results(page) == ["passed", "deferred", "passed"]
     assert "gone<small>It is no longer in the plan." in page
 
 

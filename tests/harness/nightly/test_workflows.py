@@ -56,9 +56,9 @@ def assert_only_pages_are_published():
     published = [path for path in Path("public").rglob("*") if path.is_symlink() or path.is_file()]
     assert {path.name for path in published} == {"index.html", "report.html"}
     assert not [path for path in published if path.is_symlink() or PRIVATE in path.read_text()]
-    for page in Path("public").rglob("index.html"):
+    for page in published:
         links = re.findall(r'href="([^#"][^"]*)"', page.read_text())
-        assert any("/test_cases/" in link for link in links)
+        assert page.name != "index.html" or any("/test_cases/" in link for link in links)
         assert all((page.parent / unquote(link)).is_file() for link in links)
 
 

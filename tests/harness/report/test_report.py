@@ -272,10 +272,9 @@ def test_the_page_of_a_verification_shows_its_counts_gaps_and_findings() -> None
     )
     text = Tags(batch_report.render(replace(result, headline=headline, gaps=("a", "a gap")), None, ())).text
     for expected in (
-        "12 of 3,248 acknowledged",
-        "8 permitted, 4 forbidden",
+        "✘ 1 failed",
+        "✔ 1 passed",
         "Failovers",
-        "2 test cases outside",
         "1 of 5 kept its guarantee; 1 broke its guarantee: plain",
         "1 ended in an error: plain",
         "1 was inconclusive: plain",
@@ -293,6 +292,7 @@ def test_results_of_one_test_case_on_several_backends_are_shown_side_by_side() -
         replace(
             test_case,
             name=f"a-case-{kind}",
+            state=TestCaseState.of(verdict),
             example=replace(
                 test_case.example,
                 title="a-case",
@@ -306,9 +306,9 @@ def test_results_of_one_test_case_on_several_backends_are_shown_side_by_side() -
         )
     )
     text = batch_report.render(replace(outcome, test_cases=test_cases), info("plain"), {"test_cases/ssh"})
-    (table,) = [part for part in text.split("<h2>") if part.startswith("Side by side")]
+    (table,) = [part for part in text.split("<summary>") if part.startswith("Side by side")]
     shown = Tags(table.split("</table>")[0])
-    places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "▼", "✘")]
+    places = [shown.text.index(word) for word in ("sim", "ssh", "a-case", "✔", "✘")]
     assert places == sorted(places)
     assert ("href", "test_cases/ssh/report.html") in shown.attributes
     assert "Side by side" not in batch_report.render(

@@ -11,7 +11,7 @@ from harness.api.contract import Mode
 from harness.api.injection import Effect, Injection
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.result import FaultTally, Outage
-from harness.report import batch_report, batch_text
+from harness.report import batch_report, batch_text, summary_text
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
@@ -136,31 +136,13 @@ def outage(seconds: float, *, ended: bool = True) -> Outage:
 @pytest.mark.parametrize(
     ("last", "classes", "text"),
     [
-        ({"outages": (outage(1), outage(2.5))}, "passed", "✔ nothing lost writes stopped for 2.5 s"),
-        (
-            {"outages": (outage(3), outage(2, ended=False))},
-            "passed",
-            "✔ nothing lost writes stopped for over 2.0 s",
-        ),
-        (
-            {"faults": FaultTally(skipped=("power-cut",))},
-            "passed",
-            "✔ nothing lost no outage the planned fault &#39;power-cut&#39; did not happen",
-        ),
-        ({"lost": 7, "permitted": 7}, "passed permitted", "▼ 7 lost, permitted no outage"),
-        (
-            {"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7},
-            "failed",
-            "✘ 7 lost, forbidden no outage",
-        ),
-        ({"verdict": Verdict.FAILED}, "failed", "✘ failed no outage"),
-        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "? inconclusive no outage"),
-        (
-            {"verdict": Verdict.INCONCLUSIVE, "lost": 7},
-            "inconclusive",
-            "? inconclusive 7 lost, inconclusive no outage",
-        ),
-        ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "! error"),
+        ({}, "passed", "0"),
+        ({"lost": 7, "permitted": 7}, "passed lost", "7*"),
+        ({"verdict": Verdict.FAILED, "lost": 7, "forbidden": 7}, "failed lost", "7 ✘"),
+        ({"verdict": Verdict.FAILED}, "failed", "0 ✘"),
+        ({"verdict": Verdict.INCONCLUSIVE}, "inconclusive", "0?"),
+        ({"verdict": Verdict.INCONCLUSIVE, "lost": 7}, "inconclusive lost", "7?"),
+        ({"verdict": Verdict.ERROR, "error": "boom", "lost": None, "checks": ()}, "error", "error"),
     ],
 )
 def test_each_outcome_in_the_matrix_has_its_own_symbol_and_color(
@@ -168,8 +150,21 @@ def test_each_outcome_in_the_matrix_has_its_own_symbol_and_color(
 ) -> None:
     checks = (CheckResult(checker="durability", verdict=Verdict.PASSED, summary=""),)
     page = batch_report.render(conclude({"checks": checks, **last}), None, set())
-    found, markup = re.findall(r'<div class="tile ([^"]*)"[^>]*>(.*?)</div>', page, re.DOTALL)[-1]
-    assert (found, " ".join(re.sub("<[^>]*>", " ", markup).split())) == (classes, text)
+    assert re.findall(r'<td class="([\w ]+)" title="[^"]*">(.*?)</td>', page)[-1] == (classes, text)
+
+
+def test_the_longest_outage_is_reported_unless_another_never_ended() -> None:
+    for last, text in ((outage(3.5), "3.5 s"), (outage(2, ended=False), "over 2.0 s")):
+        assert (
+            summary_text.stop(entry("a", outages=(outage(3), last)).summary) == f"writes stopped for {text}"
+        )
+
+
+def test_the_page_shows_the_total_loss_and_a_fault_that_did_not_happen() -> None:
+    last = {"lost": 7, "permitted": 5, "forbidden": 2, "faults": FaultTally(skipped=("power-cut",))}
+    page = batch_report.render(conclude(last), None, set())
+    assert "7 of 27 acknowledged writes were lost" in page and "5 permitted, 2 forbidden" in page
+    assert "&#39;power-cut&#39; did not happen" in page
 
 
 SWITCHOVER = Injection(id=0, fault="switchover", targets=("n2",), effects=(Effect.SWITCHED_OVER,), from_ns=0)
@@ -179,27 +174,16 @@ def test_the_rows_are_grouped_and_a_loss_during_maintenance_is_listed_separately
     plan = replace(PLAN, fault_scenarios=("disk-fills", "primary-destroyed", "switchover"))
     result = conclude({"lost": 3, "permitted": 3, "injections": (SWITCHOVER,)}, plan)
     page = batch_report.render(result, None, set())
-    assert re.findall('scope="rowgroup"[^>]*>([^<]+)', page) == ["Crashes", "Disks", "Maintenance"]
+    assert re.findall("<h3>([^<]+)", page) == ["Crashes", "Disks", "Maintenance"]
     headings = [row[0] for row in batch_text.all_test_cases(result).rows if not row[1]]
     assert headings == ["CRASHES", "DISKS", "MAINTENANCE"]
-    assert "<small>no machine failed</small>" in page
+    assert "although no machine failed" in page.partition('class="verdict')[2].partition("</div>")[0]
     assert re.search("writes were lost although no machine failed: [a-z_]+-switchover$", result.headline)
 
 
-def test_failures_and_single_faults_have_a_table_each() -> None:
+def test_the_matrix_has_a_row_for_each_scenario_and_single_fault() -> None:
     page = batch_report.render(conclude({}, replace(PLAN, faults=("kill:all",))), None, set())
-    tables = re.findall(r'<table class="tiles matrix".*?</table>', page, re.DOTALL)
-    assert [re.findall('scope="row">([^<]+)', each) for each in tables] == [
-        [
-            "Nothing fails",
-            "The primary is killed, and restarts",
-            "The primary is destroyed before it has replicated its latest writes",
-        ],
-        ["kill"],
-    ]
-    assert re.findall('scope="col">([^<]+)', tables[0]) == ["async"]
-    assert (
-        page.index('id="answer"')
-        < page.index('id="matrix"')
-        < page.index("did a replica have every acknowledged write?")
-    )
+    (table,) = re.findall(r'<table class="matrix".*?</table>', page, re.DOTALL)
+    assert re.findall('scope="row"[^>]*>([^<]+)', table) == [*PLAN.fault_scenarios, "kill (all)"]
+    assert re.findall('scope="col">([^<]+)', table) == ["Writes lost", "async"]
+    assert ">The primary is killed, and restarts<" in table

@@ -45,7 +45,7 @@ def test_the_first_screen_shows_the_guarantee_the_finding_and_one_cause(visit: V
     finding = f"{result['lost']} of {result['acknowledged']} acknowledged writes were lost"
     expect(page.get_by_role("heading", name=f"{finding}, and semi_sync forbids it")).to_be_in_viewport()
     expect(page.locator(".verdict p")).to_contain_text("n3")
-    expect(page.get_by_text("The guarantee:")).to_be_in_viewport()
+    expect(page.get_by_text("Guarantee:", exact=True)).to_be_in_viewport()
     expect(page.locator(".cause")).to_be_in_viewport(ratio=1)
     assert page.locator(".finding").count() > 10
     assert page.locator(".finding:visible").count() == 0

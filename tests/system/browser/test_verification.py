@@ -18,11 +18,18 @@ from harness.cli.command_line import main
 from harness.history.record.batch_result import TestCaseState
 from harness.history.record.summary import FirstAttempt
 from harness.report import batch_report, junit, markdown
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS, usual
 from harness.verdict import Verdict
 from harness.verify.verification import VerifyResult
 
 SCHEMAS = Path(__file__).parents[3] / "docs" / "schemas"
 HOSTILE = "</td><img src=x onerror=alert(1)>\"'|\u202e\x1b[2J"
+MODES = ("async", "semi_sync", "semi_sync_memory", "sync", "quorum", "hybrid")
+HAS_RED = r"""[...document.querySelectorAll("main *")].some((element) => {
+  const { color, background, borderColor, fill, stroke } = getComputedStyle(element);
+  const colors = [color, background, borderColor, fill, stroke].join().matchAll(/\((\d+), (\d+), (\d+)/g);
+  return [...colors].some(([, red, green, blue]) => red - green > 15 && Math.abs(green - blue) < 15);
+})"""
 COMMON = "mode: async\nbackend: sim\nworkload: {name: append, rate: 40}\n"
 SCENARIOS = {
     "lossy": "guarantee: no acknowledged write is lost\nfaults: [{partition: {shape: primary-isolated}, at_s: 1}]",
@@ -58,16 +65,66 @@ def result(directory):
 def test_the_first_screen_has_the_counts_and_the_finding_even_without_script(directory, result, visit):
     page = visit(directory / "report.html", java_script_enabled=False)
     banner = page.locator(".verdict")
-    assert "FAILED: 0 of 2 runs kept their guarantee; 1 run broke its guarantee" in banner.inner_text()
+    assert banner.locator(".counts > *").all_inner_texts() == [
+        "FAILED",
+        "✘ 1 failed",
+        "? 1 inconclusive",
+        "✔ 2 passed",
+    ]
     assert page.get_by_text(result.test_cases[0].headline).first.bounding_box()["y"] < 600
     assert page.locator("#list tbody tr:visible").count() == 4
     assert page.locator("#filter").is_hidden()
+    page.get_by_text("What each mode costs").click()
     assert (
         page.get_by_role("link", name="3 of 3 disks").get_attribute("href")
         == "test_cases/sync-none/report.html"
     )
     banner.get_by_role("link", name="doubtful").click()
     page.wait_for_url("**/test_cases/doubtful/report.html")
+
+
+@pytest.mark.parametrize("violations", [0, 3])
+def test_a_full_matrix_fits_the_first_screen_beside_the_violations(
+    result, violations, visit, audit, tmp_path
+):
+    test_cases = tuple(
+        replace(result.test_cases[-1], row=name, column=mode)
+        for name in usual(FAULT_SCENARIOS)
+        for mode in MODES
+    )
+    scenarios = {name: (each.what, each.asks) for name, each in FAULT_SCENARIOS.items()}
+    answer = replace(result.answer, fault_scenarios=scenarios)
+    result = replace(
+        result, test_cases=test_cases, answer=answer, findings=result.findings * violations, sections=()
+    )
+    (tmp_path / "page.html").write_text(batch_report.render(result, None, ()))
+    page = visit(tmp_path / "page.html")
+    page.set_viewport_size({"width": 1280, "height": 800})
+    assert page.locator("#matrix td.passed").count() >= 16 * 6
+    assert page.locator(".attention").count() == violations
+    for part in page.locator(".verdict, .attention, #matrix").all():
+        expect(part).to_be_in_viewport(ratio=0.99)
+    assert page.locator("details[open]").count() == 0
+    audit(page)
+
+
+@pytest.mark.parametrize("forbidden", [False, True])
+def test_a_loss_is_red_only_if_it_is_a_violation(forbidden, visit, tmp_path):
+    options = (
+        "--backend=sim",
+        "--mode=async",
+        "--scenario=primary-isolated",
+        "--time-limit=1",
+        "--no-shrink",
+    )
+    output = acked("verify", *options, *["--expect-no-loss"] * forbidden, cwd=tmp_path)
+    run = output["test_cases"][0]["example"]
+    assert run["lost"]
+    for directory in ("", run["directory"]):
+        page = visit(Path(output["directory"], directory, "report.html"))
+        for scheme in ("light", "dark"):
+            page.emulate_media(color_scheme=scheme)
+            assert page.evaluate(HAS_RED) == forbidden, (directory, scheme)
 
 
 def test_test_cases_are_filtered_by_verdict_and_text(directory, visit, audit):
@@ -103,9 +160,9 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_pass
     (tmp_path / "page.html").write_text(batch_report.render(result, None, {HOSTILE}))
     page = visit(tmp_path / "page.html")
     assert page.locator("img").count() == 0
-    link = page.get_by_role("link", name="See the first try").first
+    link = page.get_by_role("link", name="See the first attempt").first
     assert unquote(link.get_attribute("href")) == f"{HOSTILE}/report.html"
-    assert ["✔" in text for text in page.locator(".tile").all_inner_texts()] == [True, False]
+    assert ["✔" in text for text in page.locator("#list .badge").all_text_contents()] == [True, False]
     flaky = ET.fromstring(junit.of_batch(result)).find(".//flakyError").get("message")
     for text in (page.inner_text("main"), flaky, markdown.of_batch(result).decode()):
         assert "\\u202e" in text and not {"\u202e", "\x1b"} & set(text)

@@ -123,7 +123,7 @@ async function start(root) {
   listenToControls(view);
   new ResizeObserver(() => view.width !== view.part("stage").clientWidth && view.redraw()).observe(view.part("stage"));
   for (const query of ["(prefers-color-scheme: dark)", "print"]) {
-    matchMedia(query).addEventListener("change", () => { view.plots.readColours(); view.draw(); });
+    matchMedia(query).addEventListener("change", () => { view.plots.readColors(); view.draw(); });
   }
 }
 

@@ -6,10 +6,10 @@ const MOST_MARKERS = 5000;
 class Plots {
   constructor(root, data, view) {
     Object.assign(this, { root, data, view });
-    this.readColours();
+    this.readColors();
     const bars = uPlot.paths.bars({ size: [1, Infinity], gap: 1 });
     const line = (name, width, dash = []) => ({
-      stroke: () => this.colour(name), width, dash: dash.map((length) => length * devicePixelRatio),
+      stroke: () => this.color(name), width, dash: dash.map((length) => length * devicePixelRatio),
     });
     this.rates = this.plot("rates", LAYERS.map((layer) => ({ paths: bars, width: 0, fill: () => this.fills[layer] })).reverse());
     this.latency = this.plot("latency", [line("soft", 1.2, [4, 3]), line("text", 1.5)], {
@@ -18,7 +18,7 @@ class Plots {
     if (data.lag) {
       const dashes = [[], [6, 3], [2, 2]];
       this.lag = this.plot("lag", data.lag.lines.map((_, i) => ({
-        ...line(`tl-hue-${i % 5}`, 1.5, dashes[i % 3]), fill: () => `${this.colour(`tl-hue-${i % 5}`)}26`, fillTo: 0,
+        ...line(`tl-hue-${i % 5}`, 1.5, dashes[i % 3]), fill: () => `${this.color(`tl-hue-${i % 5}`)}26`, fillTo: 0,
       })));
     }
   }
@@ -34,23 +34,23 @@ class Plots {
     }, [[], ...series.map(() => [])], box);
   }
 
-  colour(name) {
-    return this.colours[name] ??= getComputedStyle(this.root).getPropertyValue(`--${name}`).trim();
+  color(name) {
+    return this.colors[name] ??= getComputedStyle(this.root).getPropertyValue(`--${name}`).trim();
   }
 
   // Reads the colors of the current theme, and recreates the fill patterns of timeline.css.
-  readColours() {
-    this.colours = {};
+  readColors() {
+    this.colors = {};
     const pattern = (ground, ink, width, path) => {
       const size = Math.round(6 * devicePixelRatio), pen = canvas(size, size);
       pen.scale(size / 6, size / 6);
-      Object.assign(pen, { fillStyle: this.colour(ground), strokeStyle: this.colour(ink), lineWidth: width });
+      Object.assign(pen, { fillStyle: this.color(ground), strokeStyle: this.color(ink), lineWidth: width });
       pen.fillRect(0, 0, 6, 6);
       pen.stroke(new Path2D(path));
       return pen.createPattern(pen.canvas, "repeat");
     };
     this.fills = {
-      ok: this.colour("tl-ok"),
+      ok: this.color("tl-ok"),
       lost: pattern("tl-lost", "page", 0.6, "M0 0L6 6M6 0L0 6"),
       info: pattern("unknown-light", "tl-info", 1.6, "M-3 3L3 -3M0 6L6 0M3 9L9 3"),
       fail: pattern("neutral-light", "tl-fail", 1, "M0 .5H6M0 3.5H6"),
@@ -102,7 +102,7 @@ class Plots {
     const total = counted[1] - counted[0] + singles[1] - singles[0];
     const mark = (layer, x, y, radius, alpha) => {
       ctx.globalAlpha = alpha;
-      ctx.fillStyle = ctx.strokeStyle = this.colour(`tl-${LAYERS[layer]}`);
+      ctx.fillStyle = ctx.strokeStyle = this.color(`tl-${LAYERS[layer]}`);
       ctx.beginPath();
       MARKERS[layer](ctx, x, clamp(y, radius, height - radius), radius);
     };

@@ -24,7 +24,7 @@ function describeSingle({ data, clocks }, row) {
   return [
     [`#${id}`, element("code", "", "", call)],
     ["outcome", swatch(layer), data.outcomes[layer]],
-    ["took", took < 0 ? "no answer came" : `${clocks.duration(took)}, called at ${clocks.run(called, Math.min(1e6, took))}`],
+    ["took", took < 0 ? "no response" : `${clocks.duration(took)}, called at ${clocks.run(called, Math.min(1e6, took))}`],
     ["process", node ? `${process}, on ${node}` : process],
   ];
 }
@@ -32,7 +32,7 @@ function describeSingle({ data, clocks }, row) {
 function describeBar({ data, clocks, summary: { first, step, counts, median, high } }, at) {
   const bar = clamp(Math.floor((at - first) / step), 0, median.length - 1);
   const lines = counts.flatMap((layer, i) => layer[bar] ? [element("div", "", "", swatch(i), `${number(layer[bar])} ${data.outcomes[i]}`)] : []);
-  const pairs = [[`in ${clocks.duration(step)}`, ...lines.length ? lines : ["no operation ended"]]];
+  const pairs = [[`in ${clocks.duration(step)}`, ...lines.length ? lines : ["no operation completed"]]];
   const about = (ns) => clocks.duration(+ns.toPrecision(2));
   if (median[bar]) pairs.push(["latency", `median ${about(median[bar])}, ${counts[KEPT][bar] + counts[LOST][bar] < 100 ? "slowest" : "p99"} ${about(high[bar])}`]);
   return pairs;

@@ -75,8 +75,8 @@ class View {
     let found = -1, least = REACH;
     for (let row = bisect(at, Math.max(this.from, time - REACH * pixel)); at[row] <= Math.min(this.until, time + REACH * pixel); row++) {
       const distance = Math.hypot((at[row] - time) / pixel, box.bottom - box.height * level[row] / this.data.levels - clientY);
-      const favoured = (series[row] & 3) === LOST ? distance / 2 - 1 : distance;
-      if (favoured < least && this.wanted[series[row]]) [found, least] = [row, favoured];
+      const favored = (series[row] & 3) === LOST ? distance / 2 - 1 : distance;
+      if (favored < least && this.wanted[series[row]]) [found, least] = [row, favored];
     }
     return found;
   }

@@ -7,8 +7,11 @@ a set of nodes, by blocking either their flushes or their network links. For eac
 - The system waits for the set if no write is acknowledged during any stall, at least two stalls block writes for
   several times their usual latency, and a blocked write is acknowledged after its stall ends.
 - In any other case, there is no measurement.
+
+Each stall is one sample, however many writes it blocks, because later writes may be queued behind the first.
 """
 
+import math
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -33,13 +36,19 @@ from harness.api import (
     inconclusive_finding,
     result_of,
 )
-from harness.api.configuration import Copy, MeasuredCopy, Measurement
+from harness.api.configuration import Copy, MeasuredCopy, Measurement, detectable_percent
 
 SLOWER = 3
-"""A write counts as blocked if a stall delays it by at least this many times the median latency."""
+"""A write counts as blocked if a stall delays it by this many times the median latency of the idle system."""
 
 STALLS = 2
 """A measurement needs this many stalls that block writes, because a single delay could be a coincidence."""
+
+_TOO_FEW = "too few writes waited through a stall and were then acknowledged"
+_CLIENT_REPLICATES = (
+    "writes do not seem to travel from the primary to the replicas. If the client writes to the replicas itself, "
+    "set `client_replicates` in the adapter's contract"
+)
 
 
 class Waits(Checker):
@@ -66,12 +75,14 @@ class Waits(Checker):
 class _StalledSet(Struct, frozen=True, kw_only=True):
     copy: Copy
     nodes: frozenset[str]
-    called: int
+    stalls: int
+    blocked: int
+    """The number of stalls that blocked a write, and during which no write was acknowledged."""
     passed: int
-    """The number of writes that were both invoked and acknowledged during a stall."""
+    """The number of stalls during which a write was both invoked and acknowledged."""
     waits: bool
     short: bool
-    """Whether a write counted in `passed` had too few copies."""
+    """Whether a write that was acknowledged during a stall had too few copies."""
     ignored: bool
     """Whether a write acknowledged during a stall was ignored, because a failover or a timeout may explain it."""
 
@@ -81,21 +92,60 @@ def measure(run: RecordedRun) -> Measurement:
     facts = RunFacts(run)
     sets, copies = sorted(_stalled_sets(facts), key=lambda each: len(each.nodes)), []
     for unmeasured in _guarantees(run.contract, run.first_primary):
-        own = [each for each in sets if each.copy is unmeasured.copy]
         effect = Effect.NETWORK_CUT if unmeasured.copy is Copy.REPLICA_MEMORY else Effect.FLUSHES_STALLED
         if why := run.impossible.get(effect):
             copies.append(replace(unmeasured, state="impossible", evidence=why))
         else:
-            found = (_measure_primary if unmeasured.copy is Copy.PRIMARY_DISK else _measure_replicas)(
-                unmeasured, own
-            )
-            copies.append(_compare_with_guarantee(found, unmeasured, own, run.contract.copies.required_nodes))
+            copies.append(_measure_copy(unmeasured, sets, run.contract))
     caveats = {
         evidence.stall.caveat for each in run.injections for evidence in each.injected if evidence.stall
     }
+    if _may_replicate_from_client(facts, copies):
+        if copies[1].state == "missed":
+            copies[1] = replace(copies[1], evidence=_CLIENT_REPLICATES)
+        else:
+            caveats.add(f"The {_CLIENT_REPLICATES}")
     return Measurement(
         copies=tuple(copies), behaves_as=_mode(run.contract, copies), caveats=tuple(sorted(caveats - {""}))
     )
+
+
+def _measure_copy(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], contract: Contract) -> MeasuredCopy:
+    copy = unmeasured.copy
+    own = [each for each in sets if each.copy is copy]
+    found = (_measure_primary if copy is Copy.PRIMARY_DISK else _measure_replicas)(unmeasured, own)
+    must_block = [each for each in own if _must_block(each, unmeasured, contract)]
+    found = _compare_with_guarantee(found, unmeasured, own, must_block)
+    if found.state != "kept" or not found.measured:
+        return found
+    # A write that waited for a replica's disk also waited for that replica to receive it.
+    if copy is Copy.REPLICA_MEMORY and contract.copies.replica_storage is Medium.DISK:
+        own += [each for each in sets if each.copy is Copy.REPLICA_DISK]
+    waiting = [each for each in own if each.waits]
+    samples = min(
+        max((part.blocked for part in waiting if part.nodes <= each.nodes), default=0)
+        for each in must_block or waiting
+    )
+    if not samples:
+        return replace(unmeasured, evidence=_TOO_FEW)
+    evidence = f"0 of {samples} stalls; would detect a miss rate above {detectable_percent(samples)}%"
+    return replace(found, samples=samples, evidence=evidence)
+
+
+def _must_block(stalled: _StalledSet, copy: MeasuredCopy, contract: Contract) -> bool:
+    """Return whether a write cannot get its guaranteed copies while these nodes are stalled."""
+    if copy.copy is Copy.PRIMARY_DISK:
+        return len(stalled.nodes) > 1 or not contract.copies.any_majority
+    required = not stalled.nodes.isdisjoint(contract.copies.required_nodes)
+    return copy.guaranteed > 0 and (required or len(stalled.nodes) > copy.nodes - copy.guaranteed)
+
+
+def _may_replicate_from_client(facts: RunFacts, copies: Sequence[MeasuredCopy]) -> bool:
+    """Return whether no partition dropped a packet, or writes waited for replicas' disks but not their links."""
+    cuts = [each for each in facts.run.injections if any(evidence.cut for evidence in each.injected)]
+    if not cuts or not copies[1:] or facts.contract.copies.client_replicates:
+        return False
+    return all(each.idle for each in cuts) or (copies[1].measured == 0 and bool(copies[2].measured))
 
 
 def _guarantees(contract: Contract, primary: str | None) -> Iterator[MeasuredCopy]:
@@ -134,26 +184,30 @@ def _stalled_sets(facts: RunFacts) -> Iterator[_StalledSet]:
         )
         if stall := _stall(injection):
             stalls.setdefault((stall[0], injection.aim), []).append((injection, *stall[1:]))
+    # The time that a write spends in a queue behind other writes does not count as its usual latency.
+    order = np.argsort(ledger.call_ns, kind="stable")
+    fault_free[order[1:]] &= ledger.call_ns[order[1:]] >= np.maximum.accumulate(ledger.return_ns[order])[:-1]
     if not fault_free.any():
         return
     long_ns = SLOWER * np.median((ledger.return_ns - ledger.call_ns)[fault_free])
     for (copy, _), alike in stalls.items():
-        called, passed, late, ignored = (np.zeros_like(fault_free) for _ in range(4))
-        long_stalls = 0
+        passed, late, ignored = (np.zeros_like(fault_free) for _ in range(3))
+        long_stalls = passed_stalls = 0
         for injection, from_ns, until_ns in alike:
             within = (ledger.call_ns >= from_ns) & (ledger.call_ns < until_ns) & facts.changed
             ended = within & (ledger.return_ns >= 0) & (ledger.return_ns < until_ns)
             through = ended & acknowledged & (short | _is_regular(facts, injection, copy))
             waited = within & ~ended & (until_ns - ledger.call_ns >= long_ns)
-            called, passed = called | within, passed | through
+            passed, passed_stalls = passed | through, passed_stalls + bool(through.any())
             ignored |= ended & acknowledged & ~through
             if waited.any() and not (ended & acknowledged).any():
                 late, long_stalls = late | (waited & acknowledged), long_stalls + 1
         yield _StalledSet(
             copy=copy,
             nodes=frozenset(alike[0][0].targets),
-            called=ledger.operations(called),
-            passed=ledger.operations(passed),
+            stalls=len(alike),
+            blocked=long_stalls,
+            passed=passed_stalls,
             waits=bool(long_stalls >= STALLS and late.any() and not passed.any()),
             short=bool((passed & short).any()),
             ignored=bool(ignored.any()),
@@ -182,8 +236,8 @@ def _is_regular(facts: RunFacts, injection: Injection, copy: Copy) -> Mask:
 
 def _measure_primary(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> MeasuredCopy:
     """Measure whether writes wait for the primary's disk. `sets` is sorted by size and may include replicas."""
-    if sets and sets[-1].passed:
-        return _with_measurement(unmeasured, 0, "does NOT wait", sets[-1])
+    if sets and (sets[-1].passed or sets[0].short):
+        return _with_measurement(unmeasured, 0, "does NOT wait", sets[0 if sets[0].short else -1])
     if sets and sets[0].waits and len(sets[0].nodes) == 1:
         return _with_measurement(unmeasured, 1, "waits", sets[0])
     if sets and sets[0].passed and sets[-1].waits:
@@ -206,30 +260,37 @@ def _measure_replicas(unmeasured: MeasuredCopy, sets: Sequence[_StalledSet]) -> 
     named = sorted({node for each in waiting if len(each.nodes) == 1 for node in each.nodes})
     beyond = next((each for each in waiting if each.nodes.isdisjoint(named)), None)
     count = replicas - len(beyond.nodes) + 1 if beyond else len(named)
-    return _with_measurement(
-        unmeasured, count, f"waits for {_describe_replicas(count, replicas, named)}", beyond or waiting[0]
-    )
+    described = _describe_replicas(count, replicas, named)
+    if len(named) != count and not _shows_any(count, replicas, sets):
+        described = f"{count} of {replicas} in the tested sets"
+    return _with_measurement(unmeasured, count, f"waits for {described}", beyond or waiting[0])
+
+
+def _shows_any(count: int, replicas: int, sets: Sequence[_StalledSet]) -> bool:
+    """Return whether every set of `count` replicas was enough, and every set with one replica fewer was not."""
+    spare = replicas - count
+    enough = {each.nodes for each in sets if len(each.nodes) == spare and each.passed}
+    too_few = {each.nodes for each in sets if len(each.nodes) == spare + 1 and each.waits}
+    return (len(enough), len(too_few)) == (math.comb(replicas, spare), math.comb(replicas, spare + 1))
 
 
 def _with_measurement(
     unmeasured: MeasuredCopy, count: int, behaviour: str, shown_by: _StalledSet
 ) -> MeasuredCopy:
-    evidence = f"{shown_by.passed} of {shown_by.called} acknowledged"
+    evidence = f"acknowledged in {shown_by.passed} of {shown_by.stalls} stalls"
     return replace(unmeasured, state="kept", measured=count, behaviour=behaviour, evidence=evidence)
 
 
 def _compare_with_guarantee(
-    found: MeasuredCopy, unmeasured: MeasuredCopy, sets: Sequence[_StalledSet], members: Sequence[str]
+    found: MeasuredCopy,
+    unmeasured: MeasuredCopy,
+    sets: Sequence[_StalledSet],
+    must_block: Sequence[_StalledSet],
 ) -> MeasuredCopy:
     """Set the state of a measurement, which is "broken" if a write provably lacked a guaranteed copy."""
     fewer = found.measured is not None and found.measured < found.guaranteed
-    spare = 0 if found.copy is Copy.PRIMARY_DISK else found.nodes - found.guaranteed
-    for stalled in reversed(sets):
-        if (
-            stalled.short
-            and found.guaranteed
-            and (len(stalled.nodes) > spare or stalled.nodes.intersection(members))
-        ):
+    for stalled in reversed(must_block):
+        if stalled.short:
             if not fewer:
                 found = _with_measurement(
                     unmeasured, found.guaranteed - 1, f"does NOT wait for {listed(stalled.nodes)}", stalled
@@ -240,9 +301,7 @@ def _compare_with_guarantee(
             unmeasured, evidence="writes were acknowledged, but perhaps after a timeout or a failover"
         )
     if found.measured is None:
-        return replace(
-            unmeasured, evidence="too few writes waited through a stall and were then acknowledged"
-        )
+        return replace(unmeasured, evidence=_TOO_FEW)
     return found
 
 

@@ -49,6 +49,8 @@ class Reachability:
         }
         self._machines = frozenset((*run.contract.nodes, *{sample.node for sample in run.statuses}))
         self._machines |= {end for links in cuts.values() for link in links for end in link} - {CLIENTS}
+        if run.contract.copies.client_replicates:
+            self._machines |= {CLIENTS}
         times = {at_ns for _, *during in proved for at_ns in during}
         times.update(at_ns for gone in destroyed for at_ns in (gone.from_ns, gone.until_ns + 1))
         self.changes_ns = sorted(times)
@@ -75,7 +77,8 @@ class Reachability:
         """Return the nodes that a write sent to `origin` at `since_ns` may have reached by `until_ns`.
 
         The result may include nodes that the write did not reach. A link counts as open if it was open at any
-        moment, and a node counts as up if it was up at any moment. Any node can relay a write, but clients cannot.
+        moment, and a node counts as up if it was up at any moment. Any node can relay a write. Clients can
+        do so only if the contract has `client_replicates`.
         """
         return self._between(origin, self._index(since_ns), self._index(until_ns))
 

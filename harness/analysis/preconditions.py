@@ -70,12 +70,14 @@ def tally(
     """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
     faults = [each for each in injections if not each.compared and not _never_injected(each)]
     declined = [each for each in injections if _never_injected(each) and OPERATOR_WAITS in str(each.error)]
-    missing = Counter(step.fault for step in planned) - Counter(each.fault for each in (*faults, *declined))
+    missing = Counter(step.fault for step in planned) - Counter(
+        each.fault for each in (*faults, *declined) if each.repeats is None
+    )
     return FaultTally(
         waited=bool(declined),
         proved=sum(map(_is_proved, faults)),
         skipped=tuple(missing.elements()),
-        idle=tuple(each.fault for each in faults if each.idle and each.id not in optional),
+        idle=tuple(each.fault for each in faults if each.idle and each.step not in optional),
         unproved=tuple(each.fault for each in faults if not (each.idle or _is_proved(each))),
     )
 
@@ -110,7 +112,7 @@ def _plan_findings(
 ) -> Iterator[Finding]:
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for injection in injections:
-        if not (injection.idle and (generated or injection.id in optional)):
+        if not (injection.idle and (generated or injection.step in optional)):
             yield from _injection_findings(
                 injection, late=_is_late(injection, stopped_ns), generated=generated
             )
@@ -119,7 +121,7 @@ def _plan_findings(
     if (generated or optional) and faults and all(each.idle or _is_late(each, stopped_ns) for each in faults):
         missed = (what for injection in faults for what in _missed(injection.injected))
         yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
-    if missing := planned - len(faults):
+    if missing := planned - sum(each.repeats is None for each in faults):
         yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
 
 

@@ -10,6 +10,7 @@ system waits for before it acknowledges the write.
 """
 
 import enum
+import math
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
@@ -42,7 +43,14 @@ class MeasuredCopy(Struct, frozen=True, kw_only=True):
     """The number of such copies that acknowledgements waited for. `behaviour` states it in words."""
     behaviour: str = "not measured"
     evidence: str = ""
-    """The write counts that support the measurement, or the reason why nothing was measured."""
+    """The stall counts that support the measurement, or the reason why nothing was measured."""
+    samples: int = 0
+    """If acknowledgements waited, the number of stalls that showed this for the least tested set of nodes."""
+
+
+def detectable_percent(samples: int) -> int:
+    """Return the lowest miss rate, in percent, that this many independent samples detect 19 times out of 20."""
+    return math.ceil(100 * (1 - math.pow(0.05, 1 / samples)))
 
 
 class Measurement(Struct, frozen=True, kw_only=True):

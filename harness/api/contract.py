@@ -115,6 +115,8 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     any_majority: bool = False
     """The primary may acknowledge a write before flushing it, if an additional replica has flushed it instead.
     Raft and Zab allow this."""
+    client_replicates: bool = False
+    """The client sends each write to the replicas itself, so a partition between nodes does not stop the write."""
     degrades: bool = False
     """The system may acknowledge a write with fewer copies, for example when no replica answers. It must then
     mark the write as degraded in its reply to the client."""

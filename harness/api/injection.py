@@ -132,6 +132,13 @@ class Injection(Struct, frozen=True, kw_only=True):
     error: str | None = None
     compared: tuple[str, ...] = ()
     """The nodes whose logs Acked compared. Set only for a promotion that Acked forced at the end of the run."""
+    repeats: int | None = None
+    """If the injection repeats a step of the scenario, the id of that step's first injection."""
+
+    @property
+    def step(self) -> int:
+        """The id of the first injection of the same step."""
+        return self.id if self.repeats is None else self.repeats
 
     def has_effect(self, *effects: Effect) -> bool:
         """Return whether the fault declares one of these effects. False if it is known to have done nothing."""

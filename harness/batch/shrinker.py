@@ -199,7 +199,7 @@ def _without_waits(
     """Return the fault steps that were injected, with the recorded nodes and times instead of wait conditions."""
     return tuple(
         replace(
-            scenario.faults[id_],
+            scenario.faults[injection.step],
             target="+".join(injection.intended_targets) or None,
             at_s=round((injection.from_ns - started_ns) / 1e9, 6),
             for_s=round((injection.healing_ns - injection.injected_ns) / 1e9, 6) or None,
@@ -208,10 +208,11 @@ def _without_waits(
             before=(),
             during=(),
             wait_s=None,
+            repeat=None,
             bind=None,
         )
-        for id_, injection in sorted(injections.items())
-        if id_ < len(scenario.faults)
+        for _, injection in sorted(injections.items())
+        if injection.step < len(scenario.faults)
         and injection.injected_ns is not None
         and injection.healing_ns is not None
     )

@@ -61,6 +61,10 @@ COMMON_STEP_FIELDS = (
         meaning="let the clients finish their operations, and pause them until the fault is injected",
     ),
     OptionField("every_s", meaning="repeat the fault with this period"),
+    OptionField(
+        "repeat",
+        meaning="`{times, within_s, pause_s}`: inject again after each heal, until either limit is reached",
+    ),
     OptionField("as", meaning="a name for this step's nodes, which later steps can target as $name"),
     OptionField(
         "or", meaning="another fault, or `nothing`, to use if the backend does not support this fault"

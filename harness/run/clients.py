@@ -129,10 +129,9 @@ class ClientRunner:
 
     async def _perform_watched(self, session: Session, invocation: Invocation) -> CallResult:
         run, traffic = self._run, self._run.traffic
-        await traffic.allowed.wait()
         write = bool(run.workload.writes(invocation))
-        calm = all(each.healing_ns or each.error for each in run.injections.injections)
-        traffic.begin(write=write)
+        alone = await traffic.begin(write=write)
+        calm = alone and all(each.healing_ns or not each.injected_ns for each in run.injections.injections)
         try:
             answer = await session.perform(invocation)
         finally:

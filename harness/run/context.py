@@ -4,10 +4,9 @@ import asyncio
 import contextlib
 import itertools
 import socket
-import statistics
 import traceback
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -38,77 +37,12 @@ from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
 from harness.run.nemesis import FaultSchedule
+from harness.run.traffic import Traffic
 from harness.scenario import assembly
 from harness.scenario.scenario import FINAL_CUT, FaultStep
 
-SETTLE_S = 0.05
-"""After the clients have been paused, the nodes get at least this long to finish their flushes."""
-
-OVERDUE = 5
-"""A write is overdue once it has taken this many times the median write latency."""
-
-
-class Traffic:
-    """Tracks the clients' calls. Before each call, a client awaits `allowed` and then calls `begin`.
-
-    A fault may block every call in progress. All clients then wait for replies, and none invokes a new write while
-    the fault is active. To avoid this, a scenario can pause the clients until the fault has been injected.
-    """
-
-    def __init__(self) -> None:
-        self.allowed, self._silent, self._wrote = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self.allowed.set()
-        self._silent.set()
-        self._calls = self._rests = 0
-        self._latencies_ns: deque[int] = deque(maxlen=100)
-
-    def begin(self, *, write: bool) -> None:
-        """Record that a call has started."""
-        self._calls += 1
-        self._silent.clear()
-        if write:
-            self._wrote.set()
-
-    def end(self) -> None:
-        """Record that a call has ended, with any outcome."""
-        self._calls -= 1
-        if not self._calls:
-            self._silent.set()
-
-    def note_latency(self, latency_ns: int) -> None:
-        """Record the latency of a write that was invoked while no fault was active."""
-        self._latencies_ns.append(latency_ns)
-
-    @contextlib.asynccontextmanager
-    async def rest(self, at_most_s: float) -> AsyncIterator[None]:
-        """Pause the clients inside the `with` block. On entry, wait up to `at_most_s` for running calls to end."""
-        self._rests += 1
-        self.allowed.clear()
-        try:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(at_most_s):
-                    await self._silent.wait()
-            await asyncio.sleep(SETTLE_S + self._usual_s)
-            yield
-        finally:
-            self._rests -= 1
-            if not self._rests:
-                self._wrote.clear()
-                self.allowed.set()
-
-    async def wait_until_overdue(self, at_most_s: float) -> None:
-        """Wait for the first write after the last pause, and then for `OVERDUE` times the median write latency."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(at_most_s):
-                await self._wrote.wait()
-                # Use several short sleeps, so that a freeze of the host cannot use up the whole wait.
-                for _ in range(OVERDUE):
-                    await asyncio.sleep(self._usual_s)
-
-    @property
-    def _usual_s(self) -> float:
-        return statistics.median(self._latencies_ns or (0,)) / 1e9
-
+_STEERED_IDS = 10_000
+"""If another process injects the faults, Acked's own injections are numbered from here, to avoid collisions."""
 
 QUICK_S = 5.0
 """After an interrupt, each remaining phase (recovery, final reads, fetching logs) is limited to this time."""
@@ -212,6 +146,11 @@ class RunContext:
     def observed(self) -> bool:
         """Whether the harness polls the nodes. It does not in a simulation, where polling would alter the run."""
         return not self.simulated
+
+    def next_injection_id(self) -> int:
+        """Return an unused id for an injection that is not a step of the plan."""
+        first = _STEERED_IDS if self.steering else len(self.plan)
+        return first + sum(each.id >= first for each in self.injections.injections)
 
     def open_files(self, spool: Spool) -> None:
         """Start recording. Raises DirectoryError if a file cannot be created."""

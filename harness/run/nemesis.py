@@ -28,6 +28,7 @@ from harness.masking import Mask
 from harness.randomness import Draws, derive
 from harness.run.interrupts import Interrupted, unless
 from harness.run.targets import ResolvedTargets, Targets
+from harness.scenario import assembly
 from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Precondition
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
 
@@ -38,6 +39,10 @@ HEAL_S = 30.0
 HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
 POLL_S = 0.05
+
+MOST_SINGLE_WRITES = 6
+"""A step with `quiet` and `until: overdue` first admits up to this many writes. The number is random, so that a
+repeated fault cannot stay in phase with something that the system does on every n-th write."""
 
 _MISSED = {
     Condition.ACKNOWLEDGED: "no write was acknowledged",
@@ -65,6 +70,8 @@ class FaultSchedule:
     seed: int
     wait_for: Callable[[Condition], Coroutine[Any, Any, None]]
     """Waits until a condition is true."""
+    next_id: Callable[[], int]
+    """Returns an unused id for a repetition of a step."""
     patience_s: float = 0.0
     """The time that is added to timeouts on slow backends."""
     first_id: int = 0
@@ -72,8 +79,8 @@ class FaultSchedule:
     """Awaited for each node that a step has promoted."""
     meets: Callable[[Precondition, Injection], bool] | None = None
     """Returns whether an injection can stop waiting for a precondition."""
-    rest: Callable[[], contextlib.AbstractAsyncContextManager[None]] = contextlib.nullcontext
-    """Pauses the clients during an injection whose step sets `quiet`."""
+    rest: Callable[[int], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext
+    """Pauses the clients during an injection whose step sets `quiet`. See `Traffic.rest`."""
 
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
@@ -167,27 +174,51 @@ class FaultSchedule:
             return
         if step.bind is not None:
             self.targets.bind(step.bind, found.nodes)
-        injection = replace(
-            blank,
-            targets=found.nodes,
-            aim=aim,
-            primary=found.primary,
-            candidates=found.candidates,
-            still_primary=found.still_primary,
-            from_ns=self.clock.now_ns(),
-        )
+        began_ns = self.clock.now_ns()
+        first = _with_targets(replace(blank, aim=aim), found)
+        await self._inject_and_heal(first, step, fault, draws)
+        with contextlib.suppress(Interrupted, NodeError, TimeoutError):
+            await self._repeat(first, step, draws, began_ns)
+
+    async def _repeat(self, first: Injection, step: FaultStep, draws: Draws, began_ns: int) -> None:
+        """Repeat a step. Raises TimeoutError when its time is up, and NodeError if there is no target."""
+        if not (repeat := step.repeat):
+            return
+
+        async def prepare(fault: Fault) -> ResolvedTargets:
+            if step.when:  # the pause begins only when the system has recovered
+                await self.wait_for(step.when)
+            await asyncio.sleep(repeat.pause_s)
+            if step.when:
+                await self.wait_for(step.when)
+            return await self._find(first.aim, fault, draws)
+
+        for _ in range(repeat.times):
+            left_s = repeat.within_s - (self.clock.now_ns() - began_ns) / 1e9
+            last = [each for each in self.log.injections if each.step == first.id][-1]
+            if left_s <= 0 or last.error or not last.heal_proven or self._ending.is_set():
+                return
+            fault = assembly.fault(step, self.world.system)
+            search = _within(left_s, partial(prepare, fault), "the search for targets")
+            found = await unless(self._ending.wait(), search)
+            again = replace(first, id=self.next_id(), repeats=first.id, name=None)
+            await self._inject_and_heal(_with_targets(again, found), step, fault, draws)
+
+    async def _inject_and_heal(self, blank: Injection, step: FaultStep, fault: Fault, draws: Draws) -> None:
+        injection = replace(blank, from_ns=self.clock.now_ns())
         self.log.record(injection)
+        single_writes = 1 + draws.below(MOST_SINGLE_WRITES) if step.until is Condition.OVERDUE else 0
         try:
-            async with self.rest() if step.quiet else contextlib.nullcontext():
+            async with self.rest(single_writes) if step.quiet else contextlib.nullcontext():
                 injection = replace(injection, from_ns=self.clock.now_ns()) if step.quiet else injection
                 injection = await self._inject(injection, fault)
             if injection.injected_ns is not None:
-                self._injected[id_].set()
-                self._order.end((id_, "inject"))
+                self._injected[injection.step].set()
+                self._order.end((injection.step, "inject"))
                 if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
                     await self._after_promotion(injection)  # a promotion has no duration
                 elif Effect.SWITCHED_OVER not in (blank.effects or ()):
-                    await self._ends_before(_heal_at_s(step), step.for_s)
+                    await self._ends_before(_heal_at_s(step) if blank.repeats is None else None, step.for_s)
                 injection = await self._collect_evidence(await self._keep_active(injection, step), fault)
         finally:
             await self._heal(injection, fault)
@@ -286,12 +317,13 @@ class FaultSchedule:
                 return
         self.log.record(replace(injection, error="; ".join(filter(None, (injection.error, failure)))))
 
-    async def _ends_before(self, at_s: float, seconds: float | None) -> bool:
+    async def _ends_before(self, at_s: float | None, seconds: float | None) -> bool:
         """Wait until the scenario's time is `at_s`, and return whether the run ended first.
 
-        `seconds` is the expected length of the wait. If it is None, wait until the run ends.
+        `seconds` is the expected length of the wait. If it is None, wait until the run ends. A repetition has no
+        `at_s`, and waits for `seconds`.
         """
-        if self._in_order and seconds is not None:
+        if self._in_order and at_s is not None and seconds is not None:
             with contextlib.suppress(Interrupted):
                 await unless(self._ending.wait(), self._order.reach(at_s))
             return self._ending.is_set()
@@ -301,6 +333,16 @@ class FaultSchedule:
         except TimeoutError:
             return False
         return True
+
+
+def _with_targets(injection: Injection, found: ResolvedTargets) -> Injection:
+    return replace(
+        injection,
+        targets=found.nodes,
+        primary=found.primary,
+        candidates=found.candidates,
+        still_primary=found.still_primary,
+    )
 
 
 def _describe_options(step: FaultStep, fault: Fault) -> Iterator[str]:

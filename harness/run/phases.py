@@ -185,6 +185,7 @@ def new_schedule(run: RunContext) -> FaultSchedule:
         run.injections,
         run.scenario.seed,
         partial(conditions.wait_for, run, targets),
+        run.next_injection_id,
         run.patience_s,
         meets=partial(conditions.meets, run),
         rest=partial(run.traffic.rest, run.scenario.operation_timeout_s),

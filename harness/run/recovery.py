@@ -40,8 +40,6 @@ REACH_S = 10.0
 """How long the operator waits for all nodes to answer before it chooses one to promote."""
 
 _PAUSE_S = 0.2
-_STEERED_IDS = 10_000
-"""If another process injects the faults, promotions are numbered from here, so that the ids do not collide."""
 
 
 async def recover(run: RunContext) -> None:
@@ -57,7 +55,9 @@ async def cut_power(run: RunContext) -> None:
     run.recovery_writes, run.last_writes, run.rejoined_late = deque(unused[::2]), deque(unused[1::2]), True
     state.last_primary, state.settled, state.counted, state.inspections = state.final_primary, False, (), {}
     state.recovered = state.protected = state.final_primary = None
-    schedule = dataclasses.replace(phases.new_schedule(run), plan=run.final_plan, first_id=_next_id(run))
+    schedule = dataclasses.replace(
+        phases.new_schedule(run), plan=run.final_plan, first_id=run.next_injection_id()
+    )
     run.schedules.append(schedule)
     schedule.start(run.clock.now_ns())
     try:
@@ -221,7 +221,7 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
                 raise NodeError(f"{node} does not answer, and may have the data that {chosen} has lost")
     fault = assembly.fault(FaultStep(fault=runbook.PROMOTE, at_s=0, options={"force": True}))
     injection = Injection(
-        id=_next_id(run),
+        id=run.next_injection_id(),
         fault=runbook.PROMOTE,
         targets=(chosen,),
         aim=MOST_ADVANCED,
@@ -241,11 +241,6 @@ async def _promote_most_advanced(run: RunContext, nodes: tuple[str, ...], detail
     except Exception as error:
         injection = replace(injection, error=f"{type(error).__name__}: {error}")
     run.injections.record(injection)
-
-
-def _next_id(run: RunContext) -> int:
-    first = _STEERED_IDS if run.steering else len(run.plan)
-    return first + sum(each.id >= first for each in run.injections.injections)
 
 
 async def _reach(run: RunContext, nodes: tuple[str, ...]) -> Mapping[str, NodeStatus]:

@@ -113,6 +113,17 @@ WAIT_S = 5.0
 """How long a step waits for a condition, unless it has a `wait_s`."""
 
 
+class Repeat(Struct, frozen=True, kw_only=True):
+    """Injects a step's fault again after each heal. The scenario's clock is paused meanwhile."""
+
+    times: int
+    """The maximum number of repetitions."""
+    within_s: float
+    """No repetition begins later than this after the first injection."""
+    pause_s: float = 0.0
+    """How long the clients work before each repetition."""
+
+
 class FaultStep(Struct, frozen=True, kw_only=True):
     """One entry of the fault plan: a fault, with its targets and its timing."""
 
@@ -139,15 +150,17 @@ class FaultStep(Struct, frozen=True, kw_only=True):
     """Whether to skip the step if `when` never becomes true, or if the fault has nothing to act on."""
     quiet: bool = False
     """Whether the clients finish their calls and pause until the fault has been injected."""
+    repeat: Repeat | None = None
     bind: str | None = None
     """The name by which other steps refer to this step (`as` in YAML)."""
     options: Mapping[str, Any] = {}
 
     @property
     def longest_wait_s(self) -> float:
-        """The longest time by which the step's conditions and preconditions can delay the plan."""
+        """The longest time by which the step's conditions, preconditions and repetitions can delay the plan."""
         conditions_s = (bool(self.when) + bool(self.until)) * (self.wait_s or WAIT_S)
-        return conditions_s + self.bound_s(self.before) + self.bound_s(self.during)
+        repeats_s = self.repeat.within_s + (self.for_s or 0) if self.repeat else 0
+        return conditions_s + repeats_s + self.bound_s(self.before) + self.bound_s(self.during)
 
     def bound_s(self, preconditions: tuple[Precondition, ...]) -> float:
         """Return how long the step waits for these preconditions."""

@@ -39,6 +39,7 @@ from harness.scenario.scenario import (
     FaultStep,
     Precondition,
     PreconditionKind,
+    Repeat,
     Scenario,
     numbered_replicas,
 )
@@ -262,6 +263,7 @@ _FIELDS: Readers = {
     "optional": fields.flag,
     "quiet": fields.flag,
     "every_s": fields.number(above=0),
+    "repeat": None,
     "as": fields.name,
     "or": fields.text,
 }
@@ -284,6 +286,11 @@ _ATTRIBUTES = {"as": "bind", "or": "otherwise"}
 """Maps the YAML keys that are Python keywords to their attributes in FaultStep."""
 
 _MOST_ROUNDS = 10_000
+_REPEAT: Readers = {
+    "times": fields.integer(1, _MOST_ROUNDS),
+    "within_s": fields.number(above=0, most=3600),
+    "pause_s": fields.number(least=0),
+}
 
 
 def read(
@@ -328,10 +335,16 @@ def _read_step(node: YamlNode, validator: Validator, system: System | None) -> F
     values |= {key: tuple(_read_preconditions(node[key], validator)) for key in ("before", "during")}
     name = _fault_name(node, validator)
     validator.require(node, "at_s", "give the time in seconds after the clients start")
+    if repeated := node["repeat"].value is not None:
+        repeat = validator.table(node["repeat"], _REPEAT)
+        validator.require(node["repeat"], "times", "give the maximum number of repetitions")
+        validator.require(node["repeat"], "within_s", "give the time limit of the repetitions")
+        validator.require(node, "for_s", "a fault must be healed before it can be repeated")
     options = validator.read(node[name], fields.mapping)
     if options is None or len(validator.problems) > before:
         return None
     values.pop("every_s", None)
+    values["repeat"] = Repeat(**repeat) if repeated else None
     step = FaultStep(fault=validator.plugin_name(name, node[name]), options=options, **values)
     validator.plugin(lambda: assembly.fault(step, system), node, node[name])
     return step

@@ -72,6 +72,7 @@ class _Guarantees(Options, frozen=True):
     k: Annotated[int, Meta(ge=1)] = 1
     lossy_switchover: bool = False
     any_majority: bool = False
+    client_replicates: bool = False
     degrades: bool = False
     visibility: Visibility = Visibility.ON_ACK
     stale_reads: bool = False
@@ -129,6 +130,7 @@ class ProgramSystem(System):
             raise SettingError(
                 "contract.k", f"k must be less than the number of nodes, {len(contract.nodes)}"
             )
+        contract = contract.with_copies(client_replicates=given.client_replicates)
         return contract.with_failover(reconnect_s=given.reconnect_s).with_reads(
             stale_reads=given.stale_reads,
             replicas_show_pending_writes=given.eager_replicas,

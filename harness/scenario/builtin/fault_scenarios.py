@@ -36,7 +36,7 @@ from harness.scenario.builtin.steps import (
     without_successor,
     writes_attempted,
 )
-from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind
+from harness.scenario.scenario import Condition, FaultStep, Precondition, PreconditionKind, Repeat
 
 NONE = "none"
 """The baseline, which has no fault."""
@@ -154,6 +154,8 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
         at_s=0,
         for_s=BRIEF_S,
         during=TOOK_EFFECT,
+        # A power cut tests only the last writes, because any later flush also makes earlier writes durable.
+        repeat=Repeat(times=4, within_s=8, pause_s=BRIEF_S),
     )
 
 
@@ -300,7 +302,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         group=Group.NONE,
         what="each copy of a write is briefly delayed while clients keep writing",
         asks="what does an acknowledgement wait for?",
-        steps=lambda timing: probe.steps(timing.contract, timing.shortest_timeout_s),
+        steps=probe.steps,
         operation_timeout_s=probe.TIMEOUT_S,
     ),
     NONE: FaultScenario(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),

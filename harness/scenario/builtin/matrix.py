@@ -297,6 +297,7 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         calm_s=cluster.time_limit_s / 4,
         longest_timeout_s=max(timeouts.longest_s(cluster), outlast_s),
         shortest_timeout_s=shortest_timeout_s(system),
+        slow_backend=bool(assembly.patience_s(cluster)),
         operated=system.switchover_by == ReplicaGroup.OPERATOR,
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),

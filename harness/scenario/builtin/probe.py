@@ -1,21 +1,33 @@
 """Defines the *probe*, a scenario that measures which nodes must have a write before it is acknowledged.
 
-The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. It tests each replica
-alone, and then two replicas, three replicas and so on. This distinguishes a system that waits for any k replicas
-from one that waits for specific replicas, without testing every subset. The `waits` checker analyzes the run.
+The probe stalls flushes on one set of nodes at a time, and then isolates one set at a time. Each set gets a few
+long stalls. A *critical* set is a smallest set without which a write cannot get its guaranteed copies. It gets
+many short stalls too, to detect a system that only sometimes fails to wait. The `waits` checker analyzes the run.
 
 Each stall ends before any server timeout expires. It begins while the disks are idle, because a replica that is
 stuck flushing an earlier write can delay its confirmations even if it normally confirms writes from memory.
 """
 
-from collections.abc import Iterator
+import math
+from collections.abc import Iterator, Sequence
+from itertools import combinations
 
 from msgspec.structs import replace
 
 from harness.api.contract import Contract, Mode
+from harness.api.events import Medium
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
-from harness.scenario.scenario import NOTHING, CheckerSpec, Condition, FaultStep, Scenario, numbered_replicas
+from harness.scenario.builtin.steps import ScenarioTiming
+from harness.scenario.scenario import (
+    NOTHING,
+    CheckerSpec,
+    Condition,
+    FaultStep,
+    Repeat,
+    Scenario,
+    numbered_replicas,
+)
 
 PROBE = "probe"
 
@@ -25,10 +37,20 @@ TIMEOUT_S = 10.0
 LEAST_TIMEOUT_S = 2.0
 """If all server timeouts are below this, they are lengthened so that none expires during a fault."""
 
-_RATE = 60.0
+SHORT_STALLS = 105
+"""The number of short stalls of a critical set. They detect a miss rate of 1 in 20 in over 99% of all runs."""
+
+_SHORT_STALL_S = 0.02
+_SAMPLING_S, _SLOW_SAMPLING_S = 30.0, 5.0
+"""The time limit for the short stalls of the primary, normally and on a slow backend. Replicas get twice that."""
+
+_MOST_SETS = 15
+"""If there are more sets of replicas of one size, the probe tests only some of them."""
+
+_RATE = 100.0
 _ROUNDS = 3
 _SHORTEST_S, _LONGEST_S = 0.05, 0.3
-_FLOW_S = 0.15
+_FLOW_S = 0.1
 _RESEND_S = 0.2
 
 
@@ -51,29 +73,66 @@ def notes(cluster: Scenario) -> Iterator[str]:
         yield f"The probe ran with {', '.join(changed)}, so that these timeouts outlast a stall."
 
 
-def steps(contract: Contract, shortest_timeout_s: float) -> Iterator[FaultStep]:
-    """Yield the stalls, and then the partitions. Their times are relative to the first stall."""
-    for_s = min(max(shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
+def steps(timing: ScenarioTiming) -> Iterator[FaultStep]:
+    """Yield the long stalls, the partitions, and then the short stalls. Times are relative to the first stall."""
+    contract, copies = timing.contract, timing.contract.copies
+    for_s = min(max(timing.shortest_timeout_s / 8, _SHORTEST_S), _LONGEST_S)
     stall = FaultStep(
         fault="flush-stall",
         otherwise=NOTHING,
         at_s=0,
-        for_s=for_s,
-        when=Condition.ACKNOWLEDGED,
         until=Condition.OVERDUE,
         wait_s=TIMEOUT_S,
         quiet=True,
     )
-    cut = replace(stall, fault="partition", options={"shape": "isolated", "brief": True})
+    # The shape `primary-cut-off` separates any targets from the other nodes and from the clients.
+    shape = "primary-cut-off" if copies.client_replicates else "isolated"
+    cut = replace(stall, fault="partition", options={"shape": shape, "brief": True})
     replicas = numbered_replicas(len(contract.nodes))
-    # Start from the last replicas, because a system that waits for specific replicas usually picks the first ones.
-    sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
+    sets, critical = _replica_sets(contract, replicas)
     own = ["primary"]
     if contract.mode is Mode.QUORUM and len(replicas) > 1:  # a quorum need not include the primary
-        own.append("+".join(("primary", *replicas[contract.copies.count - 1 :])))
+        own.append("+".join(("primary", *replicas[copies.count - 1 :])))
     at_s = 0.0
     for step, targets, pause_s in ((stall, own + sets, _FLOW_S), (cut, sets, for_s + _RESEND_S)):
         for target in targets:
             for _ in range(_ROUNDS):
-                yield replace(step, target=target, at_s=at_s)
+                yield replace(step, target=target, at_s=at_s, for_s=for_s, when=Condition.ACKNOWLEDGED)
                 at_s += for_s + pause_s
+    limit_s = _SLOW_SAMPLING_S if timing.slow_backend else _SAMPLING_S
+    # A write that waits for a replica's disk also waits for its memory, so one kind of stall is enough.
+    for step, targets, within_s in (
+        (stall, own[-1:] if copies.any_majority else own[:1], limit_s),
+        (cut if copies.replica_storage is Medium.MEMORY else stall, critical, 2 * limit_s),
+    ):
+        # TCP must retransmit between two partitions, or a connection could starve until a timeout expires.
+        pause_s = _RESEND_S if step is cut else 0.0
+        for target in targets:
+            repeat = Repeat(times=SHORT_STALLS - 1, within_s=within_s / len(targets), pause_s=pause_s)
+            yield replace(step, target=target, at_s=at_s, for_s=_SHORT_STALL_S, repeat=repeat, optional=True)
+            at_s += _FLOW_S + pause_s
+
+
+def _replica_sets(contract: Contract, replicas: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return all sets of replicas to stall, and the critical ones among them, as targets.
+
+    The guarantee "any k of n" is refuted by n - k + 1 replicas that do not block writes, or by n - k that do.
+    Single replicas and one set of each other size measure a system that does not behave as guaranteed.
+    """
+    needed = contract.copies.count - 1
+    # Start from the last replicas, because a system that waits for specific replicas usually picks the first ones.
+    sets = [*replicas, *("+".join(replicas[-size:]) for size in range(2, len(replicas) + 1))]
+    if contract.copies.required_nodes or not needed:
+        return sets, list(replicas[:needed])
+    spare, critical = (_subsets(replicas, len(replicas) - needed + more) for more in (0, 1))
+    return list(dict.fromkeys((*sets, *spare, *critical))), critical
+
+
+def _subsets(replicas: Sequence[str], size: int) -> list[str]:
+    """Return the sets of one size. If there are too many, return those whose members are adjacent in a ring."""
+    if math.comb(count := len(replicas), size) <= _MOST_SETS:
+        return ["+".join(each) for each in combinations(replicas, size) if each]
+    return [
+        "+".join(each for index, each in enumerate(replicas) if (index - first) % count < size)
+        for first in range(count)
+    ]

@@ -52,6 +52,8 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     real: bool
     """Whether the system is a real database, which may have timeouts that its adapter does not declare."""
     shortest_timeout_s: float = 0.0
+    slow_backend: bool = False
+    """Whether injecting a fault takes long, as on virtual machines."""
     operated: bool = False
     """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
 

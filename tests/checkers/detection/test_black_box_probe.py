@@ -1,13 +1,13 @@
 """What the probe measures and finds in simulation, with the nodes' reports hidden."""
 
 import asyncio
-import re
-from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.waits import measure
+from checkers.evidence.facts import RunFacts
 from harness.api import Mode, Verdict
 from harness.history.record.recording import Recording
 from harness.run import lifecycle
@@ -20,10 +20,16 @@ from nodes.reference.bugs import BUGS
 from tests.support.campaigns.black_box import blinded, simulate
 from tests.support.effort import sample
 
-PAGE = (Path(__file__).parents[3] / "docs/explanation/probe.md").read_text().partition("## Planted bugs")[2]
-FOUND, OTHERS = (
-    [name for name in re.findall("`(.+?)`", part) if name in BUGS] for part in PAGE.split("| --- ", 1)
-)
+FOUND = [
+    *("ack-before-local-flush", "own-log-not-counted", "ack-before-replica-flush", "memory-counts-as-disk"),
+    *("count-one-replica-twice", "one-confirmation-too-few", "half-is-a-quorum", "sync-set-is-any-one"),
+    *("half-of-the-members-elects", "count-the-async-site", "degrade-silently", "degrade-though-never"),
+]
+
+
+@pytest.fixture
+def few_stalls(monkeypatch):
+    monkeypatch.setattr("harness.scenario.builtin.probe.SHORT_STALLS", 3)
 
 
 def probe(mode, nodes=3, **settings):
@@ -45,7 +51,7 @@ CLUSTERS = [
 
 
 @pytest.mark.parametrize(("mode", "nodes", "settings", "copies"), sample(CLUSTERS, CLUSTERS[:3]))
-def test_the_correct_store_measures_as_its_contract_says(mode, nodes, settings, copies):
+def test_the_correct_store_measures_as_its_contract_says(few_stalls, mode, nodes, settings, copies):
     recorded = simulate(probe(mode, nodes, **settings))
     for run in (blinded(recorded, named=named) for named in (True, False)):
         found = measure(run)
@@ -56,13 +62,13 @@ def test_the_correct_store_measures_as_its_contract_says(mode, nodes, settings, 
         assert CopiesAtAck().check(run).verdict is Verdict.PASSED
 
 
-@pytest.mark.parametrize("name", sample(FOUND + OTHERS, ("ack-before-replica-flush", "count-the-async-site")))
-def test_the_probe_alone_finds_the_planted_bugs_that_the_docs_list(name):
+@pytest.mark.parametrize("name", sample(FOUND, ("ack-before-replica-flush", "count-the-async-site")))
+def test_the_probe_alone_finds_the_planted_bugs_that_always_acknowledge_too_early(few_stalls, name):
     where = BUGS[name].where
     scenario = probe((*where.modes, "async")[0], where.nodes or 3, bug=name, **where.settings)
     run = blinded(simulate(scenario), named=True)
-    assert (CopiesAtAck().check(run).verdict is Verdict.FAILED) is (name in FOUND)
-    assert bool(measure(run).broken) is (name in FOUND)
+    assert CopiesAtAck().check(run).verdict is Verdict.FAILED
+    assert measure(run).broken
 
 
 def test_slow_writes_and_slow_commands_are_not_taken_for_waiting(monkeypatch):
@@ -91,7 +97,9 @@ def test_slow_writes_and_slow_commands_are_not_taken_for_waiting(monkeypatch):
         (["StallsFlushes", "Switch"], ["impossible"] * 3),
     ],
 )
-def test_what_the_machines_cannot_measure_does_not_change_the_verdict(tmp_path, monkeypatch, lacking, states):
+def test_what_the_machines_cannot_measure_does_not_change_the_verdict(
+    few_stalls, tmp_path, monkeypatch, lacking, states
+):
     monkeypatch.setattr(SimulatedCluster, "missing", dict.fromkeys(lacking, "it takes root"))
     result = lifecycle.perform(Recording(tmp_path, probe("sync", 2)))
     found = result.measurement
@@ -100,6 +108,50 @@ def test_what_the_machines_cannot_measure_does_not_change_the_verdict(tmp_path, 
     assert all("it takes root" in each.evidence for each in found.copies if each.measured is None)
 
 
-def test_the_cost_grows_with_the_nodes_and_not_with_their_subsets():
-    three, five, seven = (len(probe("sync", nodes).faults) for nodes in (3, 5, 7))
-    assert seven - five == five - three
+def test_the_cost_of_a_large_cluster_grows_with_the_nodes_and_not_with_their_subsets():
+    small, medium, large = (len(probe("quorum", nodes).faults) for nodes in (9, 11, 13))
+    assert large - medium == medium - small
+
+
+@pytest.mark.parametrize(
+    ("mode", "nodes", "fault", "sets"),
+    [
+        ("async", 3, "", []),
+        ("sync", 3, "flush-stall", ["1", "2"]),
+        ("hybrid", 3, "flush-stall", ["1"]),
+        ("semi_sync_memory", 3, "partition", ["1+2"]),
+        ("quorum", 5, "flush-stall", ["1+2+3", "1+2+4", "1+3+4", "2+3+4"]),
+    ],
+)
+def test_every_smallest_set_that_must_block_writes_gets_many_stalls(mode, nodes, fault, sets):
+    repeated = (step for step in probe(mode, nodes).faults if step.repeat)
+    found = [(step.fault, step.target.replace("replica-", "")) for step in repeated]
+    assert found == [("flush-stall", "primary"), *((fault, each) for each in sets)]
+
+
+def one_write_at_a_time(monkeypatch, seconds):
+    lock, call = asyncio.Lock(), Session.call
+
+    async def queued(session, invocation):
+        async with lock:
+            await asyncio.sleep(seconds)
+            return await call(session, invocation)
+
+    monkeypatch.setattr(Session, "call", queued)
+
+
+def test_the_stalls_do_not_stay_in_phase_with_a_server_that_skips_every_nth_flush(monkeypatch):
+    one_write_at_a_time(monkeypatch, 0.008)  # without a rate limit, each stall then blocks all clients
+    run = simulate(replace(probe("async", 1), rate=0))
+    assert measure(run).copies[0].evidence == "0 of 108 stalls; would detect a miss rate above 3%"
+    calls_ns = RunFacts(run).ledger.call_ns
+    tested = [int((calls_ns < each.injected_ns).sum()) for each in run.injections]
+    for period in range(2, 21):
+        assert len({number % period for number in tested}) >= 0.9 * period
+
+
+def test_a_slow_server_gets_fewer_stalls_and_its_queue_is_not_taken_for_latency(monkeypatch):
+    one_write_at_a_time(monkeypatch, 0.4)
+    scenario = probe("async", 1, heartbeat_ms=1_000, lease_ms=9_000, election_ms=12_000)
+    (own,) = measure(simulate(scenario)).copies
+    assert own.behaviour == "waits" and 3 < own.samples < 20

@@ -1,13 +1,15 @@
 """What stalled flushes prove about copies, and when they show that acknowledgements wait."""
 
+from itertools import combinations
+
 import pytest
 from msgspec.structs import replace
 
 from checkers.durability.copies import CopiesAtAck
 from checkers.durability.lost_writes import Durability
 from checkers.durability.waits import Waits, measure
-from harness.api import Evidence, Mode, Outcome, Role, Verdict
-from harness.api.injection import Stall
+from harness.api import CLIENTS, Evidence, Mode, Outcome, Role, Verdict
+from harness.api.injection import Stall, idle
 from harness.api.observer import StatusSample
 from tests.support.checkers.recorded_runs import Script, ms, result_text
 
@@ -179,3 +181,54 @@ def test_writes_that_another_primary_let_through_are_named_as_the_reason():
     script.append(1, at=1_100, by="n2")
     own = measure(script.run()).copies[0]
     assert own.state == "missed" and "a timeout or a failover" in own.evidence
+
+
+def test_a_stall_is_one_sample_however_many_writes_it_blocks():
+    script = Script(Mode.ASYNC, ("n1",), reports=False)
+    script.append(0, at=0)
+    stall(script, "n1", at=9_000)  # without a write, a stall is not a sample
+    for at in (1_000, 2_000, 3_000):
+        stall(script, "n1", at=at)
+        for client in range(8):
+            script.append(at + client, at=at + 10 + client, returned=at + 310)
+    assert measure(script.run()).copies[0].evidence == "0 of 3 stalls; would detect a miss rate above 64%"
+
+
+@pytest.mark.parametrize(
+    ("twice", "untested", "state", "behaviour"),
+    [
+        ("", (), "kept", "waits for any 2 of 4"),
+        ("n3", (), "broken", "does NOT wait for n2, n4 and n5"),
+        ("n3", ("n2", "n4", "n5"), "kept", "waits for 2 of 4 in the tested sets"),
+        ("", ("n2", "n4"), "kept", "waits for 2 of 4 in the tested sets"),
+    ],
+)
+def test_any_k_of_n_needs_every_set_that_could_refute_it(twice, untested, state, behaviour):
+    replicas = ("n2", "n3", "n4", "n5")
+    script = Script(Mode.SEMI_SYNC, ("n1", *replicas), reports=False, k=2)
+    script.append(0, at=0)
+    sets = [each for size in range(1, 5) for each in combinations(replicas, size) if each != untested]
+    for number, stalled in enumerate(sets * 2, 1):
+        stall(script, *stalled, at=(at := 1_000 * number))
+        confirmations = sum(1 + (node == twice) for node in replicas if node not in stalled)
+        script.append(number, at=at + 10, returned=at + (20 if confirmations >= 2 else 310))
+    disks = measure(script.run()).copies[2]
+    assert (disks.state, disks.behaviour) == (state, behaviour)
+
+
+@pytest.mark.parametrize(("peers", "short"), [(["n1"], False), (["n1", CLIENTS], True)])
+def test_a_client_that_replicates_reaches_a_replica_unless_it_is_isolated_too(peers, short):
+    script = Script(Mode.SYNC, ("n1", "n2"), reports=False)
+    script.contract = script.contract.with_copies(client_replicates=True)
+    cut = Evidence(what="cut", shown=True, cut=tuple((peer, "n2") for peer in peers))
+    script.injections[-1] = replace(script.injection("partition", at=100, until=500), injected=(cut,))
+    script.append(1, at=200)
+    assert reports_violation(script) is short
+
+
+def test_partitions_that_drop_no_packet_suggest_that_the_client_replicates():
+    script = Script(Mode.SYNC, ("n1", "n2"), reports=False)
+    seen = Evidence(what="cut", shown=True, cut=(("n1", "n2"),)), idle("0 packets dropped")
+    script.injections[-1] = replace(script.injection("partition", at=100, until=500), injected=seen)
+    script.append(1, at=200)
+    assert "`client_replicates`" in result_text(Waits().check(script.run()))

@@ -54,6 +54,7 @@ class FakeSchedule:
             log=self.log,
             seed=7,
             wait_for=never,
+            next_id=lambda: len(plan),
             patience_s=patience_s,
         )
 

@@ -1,5 +1,6 @@
 """What really happens in each failure, and what each mode loses in it. The store runs in simulation."""
 
+import itertools
 from pathlib import Path
 from typing import Any
 
@@ -110,7 +111,6 @@ def test_async_loses_unreplicated_writes_and_the_operator_is_not_the_cause(
     [
         ("none", []),
         ("primary-restarts", ["kill n1"]),
-        ("all-lose-power", ["power-cut n1 n2 n3"]),
         ("flush-fails", ["flush-error n1", "power-cut n1"]),
     ],
 )
@@ -120,6 +120,15 @@ def test_a_short_fault_takes_effect_on_its_targets_before_it_heals(
     injections = steps(simulate(tmp_path, make_test_case("semi_sync", fault_scenario)))
     assert [" ".join((each.fault, *each.targets)) for each in injections] == expected
     assert all(one.injected_ns < other.healing_ns for one in injections for other in injections)
+
+
+def test_the_power_is_cut_several_times_and_writes_are_acknowledged_in_between(tmp_path: Path) -> None:
+    cuts = steps(simulate(tmp_path, make_test_case("semi_sync", "all-lose-power")))
+    assert [(each.fault, *each.targets) for each in cuts] == [("power-cut", "n1", "n2", "n3")] * len(cuts)
+    assert len(cuts) > 2
+    writes = [op for op in Recording(tmp_path).history if op.f == "append" and op.outcome == "ok"]
+    for one, following in itertools.pairwise(cuts):
+        assert any(one.until_ns < op.return_ns <= following.from_ns for op in writes)
 
 
 @pytest.mark.parametrize("failover", FAILOVERS)

@@ -1,0 +1,110 @@
+"""Pauses and times the clients' calls, for the steps of a fault plan that use `quiet` or `overdue`."""
+
+import asyncio
+import contextlib
+import math
+import statistics
+from collections import deque
+from collections.abc import AsyncIterator
+
+SETTLE_S = 0.02
+"""After the clients have been paused, the nodes get at least this long to finish their flushes."""
+
+SINGLE_WRITES_S = 0.5
+"""A pause admits single writes for at most this long, so that a slow system gets fewer of them."""
+
+OVERDUE = 5
+"""A write is overdue once it has taken this many times the median latency of a write to the idle system."""
+
+
+class Traffic:
+    """Tracks the clients' calls. A client awaits `begin` before each call, and calls `end` afterwards.
+
+    A fault may block every call in progress. All clients then wait for replies, and none invokes a new write while
+    the fault is active. To avoid this, a scenario can pause the clients until the fault has been injected.
+    """
+
+    def __init__(self) -> None:
+        self._open, self._silent, self._wrote = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._silent.set()
+        self._calls = self._rests = 0
+        self._latencies_ns: deque[int] = deque(maxlen=100)
+        self._admit(math.inf)
+
+    async def begin(self, *, write: bool) -> bool:
+        """Wait until a call may start, and return whether it is the only call in progress."""
+        while not self._writes_left:
+            self._open.clear()
+            await self._open.wait()
+        self._calls += 1
+        self._silent.clear()
+        if write:
+            self._writes_left -= 1
+            self._wrote.set()
+        return self._calls == 1
+
+    def end(self) -> None:
+        """Record that a call has ended, with any outcome."""
+        self._calls -= 1
+        if not self._calls:
+            self._silent.set()
+
+    def note_latency(self, latency_ns: int) -> None:
+        """Record the latency of a write that was invoked while no fault and no other call was active."""
+        self._latencies_ns.append(latency_ns)
+
+    @contextlib.asynccontextmanager
+    async def rest(self, at_most_s: float, single_writes: int) -> AsyncIterator[None]:
+        """Pause the clients inside the `with` block. On entry, wait up to `at_most_s` for running calls to end.
+
+        Then admit up to `single_writes` writes, one at a time, which shows their latency without any queuing.
+        """
+        loop = asyncio.get_running_loop()
+        self._rests += 1
+        try:
+            self._admit(0)
+            await _wait(self._silent, at_most_s)
+            end_s = loop.time() + SINGLE_WRITES_S
+            for _ in range(single_writes):
+                if loop.time() < end_s and self._silent.is_set():
+                    self._wrote.clear()
+                    self._admit(1)
+                    await _wait(self._wrote, SINGLE_WRITES_S)
+                    self._admit(0)
+                    await _wait(self._silent, at_most_s)
+            await asyncio.sleep(SETTLE_S + self._usual_s)
+            yield
+        finally:
+            self._rests -= 1
+            self._wrote.clear()
+            # The first write gets a head start, so that only the fault can delay it.
+            self._resume(1)
+            loop.call_later(self._usual_s, self._resume, math.inf)
+
+    async def wait_until_overdue(self, at_most_s: float) -> None:
+        """Wait for the first write after the last pause, and then until that write is overdue."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(at_most_s):
+                await self._wrote.wait()
+                # Use several short sleeps, so that a freeze of the host cannot use up the whole wait.
+                for _ in range(OVERDUE):
+                    await asyncio.sleep(self._usual_s)
+
+    def _resume(self, writes: float) -> None:
+        if not self._rests:
+            self._admit(writes)
+
+    def _admit(self, writes: float) -> None:
+        """Let calls start until this many more writes have started."""
+        self._writes_left: float = writes
+        self._open.set()
+
+    @property
+    def _usual_s(self) -> float:
+        return statistics.median_low(self._latencies_ns or (0,)) / 1e9
+
+
+async def _wait(event: asyncio.Event, at_most_s: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(at_most_s):
+            await event.wait()

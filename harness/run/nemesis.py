@@ -40,7 +40,7 @@ HEAL_ATTEMPTS = 3
 HEAL_PAUSE_S = 0.5
 POLL_S = 0.05
 
-MOST_SINGLE_WRITES = 6
+MOST_SINGLE_WRITES = 4
 """A step with `quiet` and `until: overdue` first admits up to this many writes. The number is random, so that a
 repeated fault cannot stay in phase with something that the system does on every n-th write."""
 

@@ -304,6 +304,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         asks="what does an acknowledgement wait for?",
         steps=probe.steps,
         operation_timeout_s=probe.TIMEOUT_S,
+        most_clients=probe.CLIENTS,
     ),
     NONE: FaultScenario(group=Group.NONE, what="nothing fails", asks="the baseline", steps=_nothing),
     "primary-restarts": FaultScenario(

@@ -37,6 +37,9 @@ TIMEOUT_S = 10.0
 LEAST_TIMEOUT_S = 2.0
 """If all server timeouts are below this, they are lengthened so that none expires during a fault."""
 
+CLIENTS = 4
+"""The number of clients. It is low because all blocked writes must finish before the next stall."""
+
 SHORT_STALLS = 105
 """The number of short stalls of a critical set. They detect a miss rate of 1 in 20 in over 99% of all runs."""
 

@@ -1,4 +1,4 @@
-"""Probes every shipped system, and writes the table of docs/explanation/probe.md.
+"""Probes every shipped system, and prints a table of the results.
 
     python -m tests.support.pages.probe DIRECTORY [NAME...]
 
@@ -20,7 +20,6 @@ import msgspec
 from harness.api import Mode, Verdict
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 
-PAGE = Path(__file__).parents[3] / "docs/explanation/probe.md"
 HEAD = ("system", "settings", "the primary's disk", "a replica's memory", "a replica's disk", "result")
 
 
@@ -117,12 +116,10 @@ def make_test_cases(row: Row, root: Path, *, run: bool) -> tuple[str, ...]:
 
 
 def main(directory: str, *names: str) -> int:
-    """Run what is missing, and write the table. Return 1 if it has a gap."""
+    """Run what is missing, and print the table. Return 1 if it has a gap."""
     rows = [make_test_cases(row, Path(directory), run=row.name.startswith(names or "")) for row in ROWS]
     table = "\n".join(f"| {' | '.join(row)} |" for row in (HEAD, ("---",) * len(HEAD), *rows))
-    PAGE.write_text(
-        re.sub(r"(?s)(<!-- make probe-table -->).*?(<!-- end -->)", rf"\1\n\n{table}\n\n\2", PAGE.read_text())
-    )
+    print(table)
     return int("not measured" in table or "not confirmed" in table)
 
 

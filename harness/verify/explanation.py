@@ -241,9 +241,9 @@ def _trial(before: RunSummary, after: RunSummary) -> str:
         return (
             f"no evidence that it helps, because the outcome was {after.outcome}: {overview.headline(after)}"
         )
+    if after.measurement and not after.lost:  # a probe's latency mostly reflects the length of its stalls
+        return f"the server {after.measurement.conclusion}"
     p50, was = (summary_text.milliseconds(run.latency.p50) for run in (after, before))
-    if after.measurement and not after.lost:
-        return f"the server {after.measurement.conclusion}; median latency {p50} (before: {was})"
     stop, stopped = summary_text.stop(after), summary_text.stop(before).removeprefix("writes stopped for ")
     cost = f"median latency {p50} (before: {was}); {stop} (before: {stopped})"
     return f"{'still ' * bool(after.lost)}{_lost(after)}; {cost}"

@@ -436,8 +436,11 @@ def _unseen_takeover(loss: BlackBoxLoss) -> str | None:
     if run.reports:
         return None
     if loss.node is None and (len(loss.contract.nodes) == 1 or not run.statuses or loss.destroyed(None)):
+        # A single node may be an endpoint of several servers, but a power cut does not make an operator fail over.
+        alone = len(loss.contract.nodes) == 1 and loss.contract.failover.kind is Failover.MANUAL
+        harmless = (Effect.MEMORY_LOST,) if alone and not loss.destroyed(None) else ()
         for each in active_injections(run.injections, since_ns=loss.call_ns, until_ns=loss.horizon_ns):
-            if not each.idle and not each.has_effect(Effect.PROMOTED):
+            if not each.idle and not each.has_effect(Effect.PROMOTED, *harmless):
                 return (
                     f"{each.fault} in injection {each.id} may have led to a failover, but nothing shows one"
                 )

@@ -89,6 +89,17 @@ def test_under_manual_failover_nothing_fences_an_unreachable_primary(mode):
     assert status(lost_run(mode, by="n1", final_primary="n1", **fields))[0] == "forbidden"
 
 
+@pytest.mark.parametrize(
+    ("failover", "found"), [(Failover.MANUAL, "forbidden"), (Failover.AUTOMATIC, "unproved")]
+)
+def test_a_power_cut_hides_no_manual_failover_of_a_single_node(failover, found):
+    script = Script(Mode.ASYNC, ("n1",), reports=False, failover=failover)
+    script.append(1, at=200, by=None)
+    script.injection("power-cut", "n1", at=300, until=400)
+    script.final("n1", {"list-0": []})
+    assert status(script.run("n1"))[0] == found
+
+
 def test_a_fault_that_may_have_led_to_a_failover_is_no_evidence_of_one():
     found, text = status(lost_run(by=None, faults=[("kill", ("n1",), 300)]))
     assert found == "unproved"

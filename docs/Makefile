@@ -31,7 +31,7 @@ known-bad: install ## Update the table of known-bad configurations (needs root)
 	$(RUN) tests.support.pages.known_bad docs/explanation/planted-bugs.md runs/known-bad $(ARGS)
 
 # A second call resumes. ARGS="DIRECTORY NAME..." selects the results directory and the systems.
-probe-table: install ## Update the probe's results for all systems (needs root)
+probe-table: install ## Print the probe's results for all systems (needs root)
 	@$(RUN) tests.support.pages.probe $(or $(ARGS),results/measured)
 
 track-record: install ## Update the track record from the last `make databases`

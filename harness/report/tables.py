@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from harness.api.configuration import Copy, MeasuredCopy
+from harness.api.configuration import Copy, MeasuredCopy, detectable_percent
 from harness.history.record.batch_result import BatchResult, ProbeAnswer, TestCaseResult, TestCaseState
 from harness.scenario.builtin.probe import PROBE
 from harness.verdict import NOT_APPLICABLE, Verdict
@@ -27,11 +27,13 @@ class Table(NamedTuple):
     title: str
     columns: tuple[str, ...]
     rows: Mapping[str, tuple[Entry, ...]]
+    notes: tuple[str, ...] = ()
 
     @property
     def legend(self) -> list[str]:
-        """The explanations of the symbols that occur in the table."""
-        return sorted({line for row in self.rows.values() for entry in row for line in entry.legend})
+        """The explanations of the symbols that occur in the table, followed by the `notes`."""
+        symbols = {line for row in self.rows.values() for entry in row for line in entry.legend}
+        return [*sorted(symbols), *self.notes]
 
 
 _ABSENT = Entry("-", legend=(f"- {NOT_APPLICABLE}",))
@@ -71,7 +73,13 @@ def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
     entries = {
         (str(each.copy), probe.title): _wait(each) for probe in probes for each in probe.measurement.copies
     }
-    return _table("An acknowledgement waits for", entries)
+    table = _table("An acknowledgement waits for", entries)
+    copies = (each for probe in probes for each in probe.measurement.copies)
+    if not (samples := min((each.samples for each in copies if each.guaranteed and each.samples), default=0)):
+        return table
+    percent = detectable_percent(samples)
+    note = f"At least {samples} stalls per guarantee (would detect a miss rate above {percent}%)"
+    return table._replace(notes=(note,))
 
 
 def _table(title: str, entries: Mapping[tuple[str, str], Entry]) -> Table:

@@ -27,6 +27,7 @@ WAITS = MeasuredCopy(
     copy=Copy.PRIMARY_DISK,
     nodes=2,
     guaranteed=1,
+    samples=100,
     guarantee="",
     state="kept",
     measured=1,
@@ -64,6 +65,7 @@ def show(result: BatchResult) -> list[str]:
 def test_a_passing_default_matrix_fits_40_lines_of_80_columns() -> None:
     lines = ["the header", *show(conclude(Plan(), {}))]
     assert len(lines) <= 40 and max(map(len, lines)) <= 80
+    assert "At least 100 stalls per guarantee (would detect a miss rate above 3%)" in map(str.strip, lines)
     assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
 

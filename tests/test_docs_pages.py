@@ -13,7 +13,7 @@ from harness.scenario.scenario import ROLES, Condition
 from tests.support.pages import reference
 
 ROOT = Path(__file__).parents[1]
-PAGES = {path: path.read_text() for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"))}
+PAGES = {path: path.read_text() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))}
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 
 
@@ -26,6 +26,30 @@ def code(text: str) -> list[str]:
     """Return the lines of all blocks of code, and the code within sentences."""
     lines = [line for _, block in BLOCK.findall(text) for line in block.replace("\\\n", "").splitlines()]
     return lines + re.findall(r"`([^`]+)`", BLOCK.sub("", text))
+
+
+def word_count(text: str) -> int:
+    """Count words as `wc -w` does, but leave out the tables in generated parts."""
+    generated = "\n".join(re.findall(r"<!-- make.*?end -->", text, re.DOTALL))
+    return len(text.split()) - sum(len(row.split()) for row in generated.splitlines() if row.startswith("|"))
+
+
+def test_only_generated_tables_are_left_out_of_the_word_count() -> None:
+    assert word_count("| counted |\n<!-- make x -->\ncounted\n| not counted |\n<!-- end -->") == 11
+
+
+def test_the_readme_and_the_manual_stay_short() -> None:
+    manual = [text for page, text in PAGES.items() if page.is_relative_to(ROOT / "docs")]
+    assert len(PAGES[ROOT / "README.md"].split()) <= 800
+    assert len(manual) <= 24
+    assert sum(map(word_count, manual)) <= 24_000
+
+
+def test_each_how_to_page_starts_with_a_command() -> None:
+    guides = {page.name: text for page, text in PAGES.items() if page.parent.name == "how-to"}
+    assert guides
+    for name, text in guides.items():
+        assert re.match(r"# .*\n\n(.*:\n\n)?```sh\n", text), name
 
 
 def test_the_generated_parts_are_current() -> None:
@@ -76,7 +100,7 @@ def test_every_path_and_make_target_that_a_page_names_exists() -> None:
 
 def test_every_command_and_option_that_a_page_names_exists() -> None:
     pattern = r"(?:^|/bin/|\$ |; )acked ([a-z][^#']*)"
-    texts = [text for page, text in PAGES.items() if page.name != "changelog.md"]
+    texts = [text for page, text in PAGES.items() if page.name != "CHANGELOG.md"]
     calls = [call for text in texts for line in code(text) for call in re.findall(pattern, line)]
     assert calls
     for call in calls:

@@ -1,5 +1,5 @@
 name: lagging-replica
-description: A replica falls behind. Then the primary dies.
+description: A replica falls behind. Then the primary crashes.
 mode: semi_sync
 time_limit_s: 7
 faults:

@@ -1,5 +1,5 @@
 name: many-failovers
-description: The primary dies every eight seconds, while the clients write.
+description: The primary crashes every eight seconds, while the clients write.
 mode: semi_sync
 time_limit_s: 125
 faults:

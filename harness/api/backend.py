@@ -2,7 +2,7 @@
 
 Examples are `local`, `sim` and `ssh`. `Host` and `Hosts` describe hosts that the user provides and that a backend
 logs in to. They contain no secrets, because passwords come from environment variables (see
-`docs/how-to/use-your-hosts.md`).
+`docs/how-to/use-other-machines.md`).
 """
 
 from abc import abstractmethod

@@ -1,6 +1,6 @@
 modes: [quorum]
 ports: {client: 2379, peer: 2380}
-timeouts: {election: 2}  # etcd draws a timeout between 1 and 2 seconds
+timeouts: {election: 2}  # etcd picks a random timeout between 1 and 2 seconds
 contract: {failover: automatic, any_majority: true}
 disk_mb: 512
 client: [./client]

@@ -20,7 +20,7 @@ from harness.verdict import Verdict
 
 
 class KnownIssue(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An entry of `known_issues.yaml`; `docs/how-to/work-on-acked.md` explains the fields."""
+    """An entry of `known_issues.yaml`; `CONTRIBUTING.md` explains the fields."""
 
     setting: str
     fault: str

@@ -235,12 +235,12 @@ def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) 
     assert lines[2:5] == [
         f"| durability | {ONE} (3) |",
         f"| **not found** | {result.bugs[1].name} (10) |",
-        "| waits for `flaky` | three |",
+        "| requires `flaky` | three |",
     ]
     assert lines[6:] == [
-        "1 of 2 bugs found; 1 wait for a fault.",
-        "The canary, which has no bug: passed in 6 of 6 runs, of 6 s together.",
-        "The correct store: passed in 5 of 5 runs, of 5 s together.",
+        "Fuzzing found 1 of 2 bugs. The backend lacked the faults for 1 more.",
+        "The result for the canary was *passed* in 6 of 6 runs.",
+        "The result for the correct store was *passed* in 5 of 5 runs.",
     ]
 
 

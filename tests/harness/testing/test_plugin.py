@@ -4,7 +4,6 @@ import re
 import signal
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -247,5 +246,5 @@ def test_a_project_with_its_own_harness_module_opts_in_and_gets_an_error_on_a_cl
     assert re.search("fixture 'acked' not found.*1 passed, 1 error", output(), re.DOTALL)
     (tmp_path / "harness.py").rename(tmp_path / "nodes.py")
     mine.write_text(mine.read_text().replace("harness", "nodes"))
-    (tmp_path / "pytest.ini").write_text(textwrap.dedent(re.findall(r" +\[pytest]\n.*", DOCS.read_text())[0]))
+    (tmp_path / "pytest.ini").write_text(re.findall(r"\[pytest]\n.*", DOCS.read_text())[0])
     assert re.search("nodes.py' shadows Acked's package nodes.*1 passed, 1 error", output(), re.DOTALL)

@@ -106,7 +106,7 @@ def test_the_page_shows_a_pass_mark_and_nothing_of_an_unfinished_batch(tmp_path:
     known_bad.measure(tmp_path, ["quiet", "reference"])
     known_bad.write(page, tmp_path)
     assert (
-        "| `primary-destroyed` | reference: `async` | 1 of 2, 1 **ticked** | not measured |"
+        "| `primary-destroyed` | reference: `async` | 1 of 2, 1 **missed** | not measured |"
         in page.read_text()
     )
 

@@ -188,7 +188,7 @@ def compare(generated: Scenario) -> list[Comparison]:
 def tables(compared: Sequence[Comparison]) -> Iterator[str]:
     """Yield the lines of the tables in Markdown."""
     yield (
-        "| node is named | runs | with losses | inconclusive | lost writes | inconclusive | missed "
+        "| replies name the node | runs | with losses | inconclusive | lost writes | inconclusive | missed "
         "| false positives |"
     )
     yield "| --- " * 8 + "|"

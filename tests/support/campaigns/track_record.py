@@ -52,7 +52,7 @@ COLUMNS = (
     "seconds",
 )
 
-_GUARANTEES = {None: "contract", Guarantee.NO_LOSS: "no loss", Guarantee.READS_LAST: "reads last"}
+_GUARANTEES = {None: "contract", Guarantee.NO_LOSS: "no loss", Guarantee.READS_LAST: "durable reads"}
 
 
 class KnownIssueScenario(Struct, frozen=True, kw_only=True):

@@ -20,7 +20,7 @@ USUAL = {
     "Settings and errors": "Options PortOptions ServerSetting SettingError UsageError MissingError NodeError",
     "Helpers": "servers.asking servers.until servers.output_of servers.write_file servers.endpoint "
     "servers.cannot_connect together",
-    "What operators do": "ReplicaGroup ReplicatedServer Demotable Effect",
+    "Failover by Acked": "ReplicaGroup ReplicatedServer Demotable Effect",
 }
 """The names that the page describes in full, by heading."""
 
@@ -54,8 +54,8 @@ def lines() -> Iterator[str]:
         yield from (f"## {heading}", "")
         for name in names.split():
             yield from (f"### {name}", "", *_describe(attrgetter(name)(api)), "")
-    yield from ("## Special purposes", "", "Most adapters need none of these. `help` describes each.", "")
-    yield from ("| for | names |", "| --- | --- |")
+    yield from ("## Optional features", "", "Use Python's `help` to read about these names.", "")
+    yield from ("| Feature | Names |", "| --- | --- |")
     for purpose, names in SPECIAL.items():
         assert attrgetter(*names.split())(api)
         yield f"| {purpose} | {', '.join(f'`{name}`' for name in names.split())} |"
@@ -71,7 +71,7 @@ def _describe(thing: object) -> Iterator[str]:
         if not any(text for _, text in members):
             yield f"Members: {', '.join(f'`{member}`' for member, _ in members)}."
             return
-        yield from ("| member | meaning |", "| --- | --- |")
+        yield from ("| Member | Description |", "| --- | --- |")
         yield from (f"| `{member}` | {' '.join(text.split())} |" for member, text in members)
 
 

@@ -51,7 +51,12 @@ def measure(directory: Path, chosen: Sequence[str]) -> None:
 def write(page: Path, directory: Path) -> None:
     """Write a row for each known-bad configuration into the page, from the finished batches in the directory."""
     rows = sorted(_rows(directory), key=lambda row: row[0])
-    lines = ("| failure | control | quiet | busy |", "| --- " * 4 + "|", *(line for _, line in rows), "")
+    lines = (
+        "| Scenario | Configuration | Detected on a quiet host | Detected on a busy host |",
+        "| --- " * 4 + "|",
+        *(line for _, line in rows),
+        "",
+    )
     page.write_text(replace_part(page.read_text("utf-8"), "make known-bad", "\n".join(lines)), "utf-8")
 
 
@@ -81,7 +86,7 @@ def _finished(batch: Path) -> dict[tuple[str, str], ControlOutcome]:
 def _figure(test_case: ControlOutcome | None) -> str:
     if test_case is None:
         return "not measured"
-    others = {"inconclusive": test_case.inconclusive, "**ticked**": test_case.ticked}
+    others = {"inconclusive": test_case.inconclusive, "**missed**": test_case.ticked}
     others["without a verdict"] = test_case.runs - test_case.caught - sum(others.values())
     return ", ".join(
         (

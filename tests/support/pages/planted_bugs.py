@@ -15,7 +15,7 @@ from harness.text import plural
 from tests.support.campaigns.planted_bugs import CANARY, CORRECT, SelfTest
 from tests.support.pages.marked_parts import replace_part
 
-_HEAD = ("| found by | bugs, with the seeds that each took |", "| --- | --- |")
+_HEAD = ("| Checker | Bugs (number of seeds tried) |", "| --- | --- |")
 
 
 def write(page: Path, printed: bytes) -> None:
@@ -43,7 +43,7 @@ def _rows(result: SelfTest) -> Iterator[str]:
     rows = defaultdict(list)
     for hunt in sorted(result.bugs, key=lambda hunt: (hunt.needs or "", not hunt.checker, hunt.checker)):
         if hunt.needs:
-            rows[f"waits for `{hunt.needs}`"].append(hunt.name)
+            rows[f"requires `{hunt.needs}`"].append(hunt.name)
         else:
             rows[hunt.checker or "**not found**"].append(f"{hunt.name} ({hunt.seeds})")
     return (f"| {checker} | {', '.join(bugs)} |" for checker, bugs in rows.items())
@@ -51,15 +51,12 @@ def _rows(result: SelfTest) -> Iterator[str]:
 
 def _summary(result: SelfTest) -> Iterator[str]:
     waiting = sum(bool(hunt.needs) for hunt in result.bugs)
-    found = f"{result.found} of {plural(len(result.bugs) - waiting, 'bug')} found"
-    yield f"{found}; {waiting} wait for a fault." if waiting else f"{found}."
-    titles = {CANARY: "The canary, which has no bug", CORRECT: "The correct store"}
+    found = f"Fuzzing found {result.found} of {plural(len(result.bugs) - waiting, 'bug')}."
+    yield f"{found} The backend lacked the faults for {waiting} more." if waiting else found
+    titles = {CANARY: "the canary", CORRECT: "the correct store"}
     for test_case in (each for each in result.test_cases if each.name in titles):
         runs = f"{test_case.alike} of {plural(test_case.runs, 'run')}"
-        yield (
-            f"{titles[test_case.name]}: {test_case.state.outcome} in {runs}, "
-            f"of {test_case.seconds:.0f} s together."
-        )
+        yield f"The result for {titles[test_case.name]} was *{test_case.state.outcome}* in {runs}."
 
 
 if __name__ == "__main__":

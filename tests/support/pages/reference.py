@@ -79,7 +79,7 @@ def _commands() -> Iterator[str]:
     options = {context: _options(context) for context in _contexts(root)}
     batches = [each for each in options.values() if any(name.startswith("--resume") for name, _ in each)]
     shared = [option for option in batches[0] if all(option in each for each in batches)]
-    yield from ("## Options of batches", "", *_option_table(shared))
+    yield from ("## Common options", "", *_option_table(shared))
     for context, own in options.items():
         arguments = [piece for piece in context.command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
         yield from (f"## {context.command_path}", "")
@@ -88,9 +88,12 @@ def _commands() -> Iterator[str]:
         yield from (_escaped(inspect.cleandoc(context.command.help)), "")
         yield from _option_table([option for option in own if option not in shared])
         if own in batches:
-            yield from ("Also: [the options of batches](#options-of-batches).", "")
+            yield from ("This command also accepts all [common options](#common-options).", "")
         elif common := [f"`{name.split()[0]}`" for name, text in own if (name, text) in shared]:
-            yield from (f"Also, [as for batches](#options-of-batches): {', '.join(common)}.", "")
+            yield from (
+                f"This command also accepts these [common options](#common-options): {', '.join(common)}.",
+                "",
+            )
 
 
 def _options(context: click.Context) -> list[tuple[str, str]]:
@@ -104,7 +107,7 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
 
 def _option_table(options: Sequence[tuple[str, str]]) -> Iterator[str]:
     if options:
-        yield from ("| option | meaning |", "| --- | --- |")
+        yield from ("| Option | Description |", "| --- | --- |")
         yield from (_row(f"`{name}`", _escaped(text)) for name, text in options)
         yield ""
 
@@ -149,7 +152,7 @@ def _settings() -> dict[str, Iterable[str]]:
     by_systems = sorted(systems.items(), key=lambda item: item[1])
     rows = (_row(setting, ", ".join(names), *rest) for (setting, *rest), names in by_systems)
     return {
-        "settings": ("| setting | systems | default | meaning |", "| --- " * 4 + "|", *rows),
+        "settings": ("| Setting | Systems | Default | Description |", "| --- " * 4 + "|", *rows),
         "settings of the store": _table("setting", store),
         "settings of a program": _table("setting", program),
     }
@@ -166,7 +169,7 @@ def _survey(system: str) -> list[OptionField]:
 
 
 def _table(title: str, fields: Iterable[OptionField], prefix: str = "") -> Iterator[str]:
-    yield from (f"| {title} | default | meaning |", "| --- | --- | --- |")
+    yield from (f"| {title.capitalize()} | Default | Description |", "| --- | --- | --- |")
     for field in fields:
         yield _row(f"`{field.name.removeprefix(prefix)}`", _default(field), _meaning(field))
 

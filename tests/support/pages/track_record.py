@@ -39,8 +39,8 @@ def write(page: Path, printed: bytes) -> None:
 
 
 def _lines(result: TrackRecord) -> Iterator[str]:
-    yield f"`make databases` with `--repeat {result.repeat}` measured this table on {date.today()}.\n"
-    yield f"| case | {' | '.join(_SHOWN)} |"
+    yield f"These results were measured on {date.today()}, with `--repeat {result.repeat}`.\n"
+    yield f"| known issue | {' | '.join(_SHOWN)} |"
     yield "| --- |" + " --- |" * len(_SHOWN)
     catalogue = {path.stem: (path, known) for path, known in known_issues.catalogue()}
     for known_issue in result.test_cases:
@@ -50,9 +50,9 @@ def _lines(result: TrackRecord) -> Iterator[str]:
             if path.exists()
             else known_issue.name
         )
-        about = _escaped(f"{known.setting}; {known.fault}")
-        test_cases = (_escaped(known_issue.row[column]) for column in _SHOWN)
-        yield f"| {name}: {about} ([source]({known.source})) | {' | '.join(test_cases)} |"
+        about = _escaped(f"Settings: {known.setting}. Faults: {known.fault}.")
+        values = (_escaped(known_issue.row[column]) for column in _SHOWN)
+        yield f"| {name}. {about} ([source]({known.source})) | {' | '.join(values)} |"
 
 
 def _escaped(text: str) -> str:

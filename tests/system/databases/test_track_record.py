@@ -105,7 +105,7 @@ def test_the_time_to_find_includes_failed_tries(tmp_path: Path) -> None:
     track_record.write(tmp_path / "page.md", msgspec.json.encode(result))
     page = (tmp_path / "page.md").read_text()
     assert r"| 1\|\<b> | contract | failed | 7 of 0 | 3 of 3 | 20 (15 to 25) |" in page
-    assert f"/{CASE}.yaml): " in page
+    assert f"/{CASE}.yaml). Settings: " in page
     assert page.startswith("before\n") and page.endswith("after\n") and "stale" not in page
 
 

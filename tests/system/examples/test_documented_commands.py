@@ -31,7 +31,6 @@ NOT_RUN = {
     "sudo make verify": "it installs packages, and the nightly workflow runs the same matrix",
     "sudo make vm": "it needs a hypervisor, and takes 40 minutes",
     "sudo make test": "it runs the other tests",
-    "sudo make test-system": "it runs this test",
 }
 
 
@@ -88,6 +87,20 @@ def test_a_reader_who_follows_the_page_gets_what_it_says(page: str, tmp_path: Pa
         elif language == "text" and output is not None:
             (verdict,) = re.findall(r"^(?:PASSED|FAILED): .*", block, re.MULTILINE)
             assert re.sub(r"[\d.,]+", "", verdict) in re.sub(r"[\d.,]+", "", output)
+
+
+@pytest.mark.parametrize(("mode", "loses"), [("async", True), ("semi_sync", False)])
+def test_the_first_scenario_loses_writes_only_in_async(mode: str, loses: bool, tmp_path: Path) -> None:
+    (tmp_path / "docs").symlink_to(ROOT / "docs")
+    output = run(f"acked run docs/examples/async-loss.yaml --set mode={mode} --backend sim", 0, tmp_path)
+    assert (int(re.search(r"PASSED: (\d+)", output)[1]) > 0) == loses
+
+
+def test_the_first_pytest_example_passes_with_the_printed_command(tmp_path: Path) -> None:
+    _, ini, test, command, *_ = (block for _, block in blocks("docs/how-to/use-pytest.md"))
+    (tmp_path / "pytest.ini").write_text(ini)
+    (tmp_path / "test_failover.py").write_text(test)
+    assert "2 passed" in run(command, 0, tmp_path)
 
 
 def test_every_command_is_run_or_has_a_reason() -> None:

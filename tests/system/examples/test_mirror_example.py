@@ -33,7 +33,7 @@ def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(directory: Path)
         port = free.getsockname()[1]
     text = PAGE.replace("10.0.0.", "127.0.0.").replace("740", str(port)).replace("/srv", f"{directory}/1")
     text = text.replace("lease_ms = 800", "lease_ms = 2000")  # or a busy host deposes the primary
-    counter, settings, protect, start, choose, restore = re.findall(
+    _, counter, settings, protect, start, choose, restore = re.findall(
         r"```(?:python|toml|sh)\n(.*?)```", text, re.DOTALL
     )
     status = choose.splitlines()[-1]

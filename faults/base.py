@@ -1,6 +1,7 @@
 """Base classes and helper functions for the built-in faults.
 
 A *crash point* is a step in a server's handling of a write, such as a flush, at which a fault crashes the server.
+A *trigger* is a step of the replication protocol, such as sending a vote, which only the simulator can observe.
 Injecting or healing a fault returns *evidence*, which is an observation that shows whether the action worked.
 """
 
@@ -22,6 +23,9 @@ from harness.api import (
     Point,
     PowerControl,
     SettingError,
+    StopsAtTriggers,
+    System,
+    Trigger,
     World,
     database_pids,
     together,
@@ -149,16 +153,17 @@ async def all_evidence(steps: Iterable[Awaitable[EvidenceItems]]) -> tuple[Evide
     return tuple(evidence for each in found for evidence in (each if isinstance(each, tuple) else (each,)))
 
 
-class CrashOptions(Options, frozen=True):
-    """The options that select a crash point."""
+class StepOptions(Options, frozen=True):
+    """The options that select a crash point or a trigger."""
 
     at: Annotated[
-        Point | None,
+        str | None,
         Meta(
-            description="the step, such as a flush, at which the target crashes (local and sim backends only)"
+            description="the step at which the fault begins: a trigger such as before-send-append (sim backend), "
+            f"or for a crash also one of {', '.join(Point)} (local and sim backends)"
         ),
     ] = None
-    count: Annotated[int, Meta(ge=1, description="crash when the step occurs for the Nth time")] = 1
+    count: Annotated[int, Meta(ge=1, description="begin when the step occurs for the Nth time")] = 1
     within_s: Annotated[float, Meta(gt=0, lt=30, description="how long to wait for the step")] = 2.0
 
     async def crash(self, world: World, name: str, *, power: bool) -> Collection[int]:
@@ -166,23 +171,46 @@ class CrashOptions(Options, frozen=True):
         assert self.at is not None, "the options name a step"
         target = as_capability(world.machine(name), CrashPoints)
         async with world.alone(name, "steps"):  # `crash_at` traces the server, which allows only one tracer
-            return await target.crash_at(self.at, count=self.count, power=power, within_s=self.within_s)
+            return await target.crash_at(
+                Point(self.at), count=self.count, power=power, within_s=self.within_s
+            )
 
     def missed(self, name: str) -> str:
         """Return the message for a crash point that was not reached."""
         return f"{name} did not reach step {self.at} {self.count} times within {self.within_s:g} s"
 
 
-def read(options: Mapping[str, Any], checked: CrashOptions) -> CrashOptions | None:
-    """Return `checked` if it selects a crash point, and None otherwise. `checked` is the parsed form of `options`.
+class TriggeredFault(Fault):
+    """A fault that has the options of `StepOptions`."""
 
-    Raises SettingError if `count` or `within_s` is given without `at`.
-    """
-    if checked.at is not None:
-        return checked
-    for name in sorted(options.keys() & {"count", "within_s"}):
-        raise SettingError(name, f"{name} needs the option `at`, which names the step", tuple(Point))
-    return None
+    _crash_points: tuple[Point, ...] = ()
+    """The crash points that `at` accepts in addition to the system's triggers."""
+    _point: StepOptions | None = None
+    """The options, if they select a crash point."""
+
+    def _read_step(self, options: Mapping[str, Any], checked: StepOptions) -> None:
+        """Set `trigger` or `_point`, and extend `needs`. `checked` is the parsed form of `options`.
+
+        Raises SettingError if `count` or `within_s` is given without `at`.
+        """
+        if checked.at is None:
+            for name in sorted(options.keys() & {"count", "within_s"}):
+                raise SettingError(
+                    name, f"{name} needs the option `at`, which names the step", self._crash_points
+                )
+        elif checked.at in self._crash_points:
+            self._point = checked
+            self.needs += (CrashPoints,)
+        else:
+            self.trigger = Trigger(checked.at, checked.count, checked.within_s)
+            self.needs += (StopsAtTriggers,)
+
+    def bind(self, system: System) -> None:
+        if self.trigger and self.trigger.at not in system.triggers:
+            allowed = (*self._crash_points, *system.triggers)
+            raise SettingError(
+                "at", f"at cannot be {self.trigger.at!r} for the system {system.name}", allowed
+            )
 
 
 def draw_crash(draws: Draws, nodes: int) -> InjectionSpec:

@@ -97,7 +97,7 @@ class BitRot(NodeFault):
     """
 
     needs: tuple[Capability, ...] = (RottingDisk,)
-    in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False)
+    in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False, extra=0.12)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:

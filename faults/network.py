@@ -15,7 +15,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from faults import probes
-from faults.base import as_capability
+from faults.base import StepOptions, TriggeredFault, as_capability
 from harness.api import (
     CLIENTS,
     Capability,
@@ -25,7 +25,6 @@ from harness.api import (
     Fault,
     Link,
     NodeError,
-    Options,
     SettingError,
     Switch,
     World,
@@ -189,7 +188,7 @@ def _variant(shape: Shape, target: str | None = None, **options: str) -> Variant
     return Variant(label=label, target=target, options={"shape": shape.value, **options})
 
 
-class _Options(Options, frozen=True):
+class _Options(StepOptions, frozen=True):
     shape: Annotated[Shape, Meta(description="the topology of the partition")] = Shape.HALVES
     seed: Annotated[
         int, Meta(ge=0, description="the seed for the order of a ring or the sides of a bridge")
@@ -206,14 +205,17 @@ class _Options(Options, frozen=True):
     ] = False
 
 
-class Partition(Fault):
+class Partition(TriggeredFault):
     """Partitions the network, so that some nodes or clients cannot reach each other."""
 
     needs: tuple[Capability, ...] = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     internal_options = (*Fault.internal_options, "brief")
     in_fuzzing = FuzzSpec(
-        injection=_draw_injection, between=_draw_bridge, isolating={"shape": Shape.ISOLATED.value}
+        injection=_draw_injection,
+        between=_draw_bridge,
+        isolating={"shape": Shape.ISOLATED.value},
+        triggered=True,
     )
     in_matrix = Column(
         variants=(
@@ -233,6 +235,7 @@ class Partition(Fault):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _Options.read(options)
+        self._read_step(options, read)
         self._shape, self._direction, self._seed = read.shape, read.direction, read.seed
         if "direction" in options and self._shape is not Shape.ONE_WAY:
             raise SettingError("direction", f"direction applies only to the shape one-way, not {self._shape}")

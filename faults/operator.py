@@ -109,7 +109,7 @@ class Switchover(Fault):
 
     needs: tuple[Capability, ...] = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
-    in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True)
+    in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True, extra=0.25)
 
     def target(self) -> str | None:
         return "replica"

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults import probes
-from faults.base import as_capability
+from faults.base import StepOptions, TriggeredFault, as_capability
 from harness.api import (
     CLIENTS,
     Capability,
@@ -67,8 +67,11 @@ def _draw_injection(draws: Draws, nodes: int) -> InjectionSpec:
     return InjectionSpec(target=draws.choice((*ONE, "all")), options=options | _draw_links(draws))
 
 
+_Clients = Annotated[bool, Meta(description="include the targets' links to the clients")]
+
+
 class _LinkOptions(Options, frozen=True):
-    clients: Annotated[bool, Meta(description="include the targets' links to the clients")] = False
+    clients: _Clients = False
 
 
 class _FlakyOptions(_LinkOptions, frozen=True):
@@ -182,7 +185,8 @@ def _draw_clog(draws: Draws, nodes: int) -> InjectionSpec:
     return InjectionSpec(target=draws.choice(MANY), options=options | _draw_links(draws))
 
 
-class _ClogOptions(_LinkOptions, frozen=True):
+class _ClogOptions(StepOptions, frozen=True):
+    clients: _Clients = False
     swizzle_ms: Annotated[
         float,
         Meta(
@@ -194,15 +198,16 @@ class _ClogOptions(_LinkOptions, frozen=True):
     seed: Annotated[int, Meta(ge=0, description="the seed for the order of clogging and releasing")] = 0
 
 
-class Clog(Fault):
+class Clog(TriggeredFault):
     """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed."""
 
     needs: tuple[Capability, ...] = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
-    in_fuzzing = FuzzSpec(injection=_draw_clog)
+    in_fuzzing = FuzzSpec(injection=_draw_clog, triggered=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _ClogOptions.read(options)
+        self._read_step(options, read)
         self._clients = read.clients
         self._pause_s = read.swizzle_ms / 1000
         self._seed = read.seed

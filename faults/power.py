@@ -11,12 +11,12 @@ from faults.base import NodeFault, as_capability
 from harness.api import (
     CLIENTS,
     Capability,
-    CrashPoints,
     DiskFault,
     Effect,
     Evidence,
     FaultyDisk,
     HasSimulatedTime,
+    Point,
     PowerControl,
     SettingError,
     World,
@@ -27,25 +27,26 @@ from harness.api import (
 from harness.api.planning import Column, FuzzSpec, variants_for
 
 
-class _PowerOptions(base.CrashOptions, frozen=True):
+class _PowerOptions(base.StepOptions, frozen=True):
     volatile_cache: Annotated[
         bool, Meta(description="also lose direct writes (O_DIRECT) that have not been flushed")
     ] = False
 
 
-class PowerCut(NodeFault):
+class PowerCut(base.TriggeredFault, NodeFault):
     """Cuts the power of all targets at the same time. Healing restores the power and restarts the servers."""
 
+    needs: tuple[Capability, ...] = (PowerControl,)
     effects = (Effect.KILLED, Effect.MEMORY_LOST)
-    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
+    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
     in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
+    _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         checked = _PowerOptions.read(options)
-        self._point = base.read(options, checked)
-        self.needs: tuple[Capability, ...] = (PowerControl, CrashPoints) if self._point else (PowerControl,)
+        self._read_step(options, checked)
         if checked.volatile_cache:
-            if self._point:
+            if checked.at:
                 raise SettingError("volatile_cache", "volatile_cache cannot be combined with the option `at`")
             self.needs += (FaultyDisk,)
         self._cached: set[str] = set()

@@ -10,7 +10,6 @@ from faults import base
 from faults.base import NodeFault, as_capability, listing
 from harness.api import (
     Capability,
-    CrashPoints,
     Draws,
     Effect,
     Evidence,
@@ -21,6 +20,7 @@ from harness.api import (
     OperationFailed,
     Options,
     Pausable,
+    Point,
     SettingError,
     World,
     database_pids,
@@ -51,34 +51,36 @@ class _ProcessFault(Fault):
         )
 
 
-class _KillOptions(base.CrashOptions, frozen=True):
+class _KillOptions(base.StepOptions, frozen=True):
     process: Annotated[str, Meta(description="kill only the processes with this name")] = ""
     keep_coordinator: Annotated[
         bool, Meta(description="do not kill a coordinator, such as Patroni's etcd")
     ] = False
 
 
-class Kill(_ProcessFault, NodeFault):
+class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
     """Kills every process of the targets at once. Healing restarts the servers.
 
     Unlike a power cut, a kill preserves the page cache and closes connections. The option `process` kills only the
     named process. If that process is still down when the fault is healed, the whole node is restarted.
     """
 
+    needs: tuple[Capability, ...] = (Killable,)
     effects: tuple[Effect, ...] = (Effect.KILLED,)
     internal_options = (*Fault.internal_options, "keep_coordinator")
-    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True)
+    in_fuzzing = FuzzSpec(injection=base.draw_crash, crash=True, triggered=True)
     in_matrix = Column(variants=variants_for("primary", "replica", "holder", "all"))
+    _crash_points = tuple(Point)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         read = _KillOptions.read(options)
-        self._point, self._process = base.read(options, read), read.process
+        self._read_step(options, read)
+        self._process = read.process
         self._keep_coordinator = read.keep_coordinator
-        if self._keep_coordinator and (self._process or self._point):
+        if self._keep_coordinator and (self._process or read.at):
             raise SettingError("keep_coordinator", "keep_coordinator cannot be combined with process or at")
-        if self._process and self._point:
+        if self._process and read.at:
             raise SettingError("process", "`process` cannot be combined with `at`, which kills all processes")
-        self.needs: tuple[Capability, ...] = (Killable, CrashPoints) if self._point else (Killable,)
         if self._process:
             self.needs += (NamedProcesses,)
             self.effects = (Effect.PARTLY_KILLED, Effect.SLOWED, Effect.NETWORK_CUT)
@@ -197,7 +199,7 @@ async def _exit_evidence(world: World, name: str, victims: Collection[int]) -> E
     return Evidence(what=f"{name}: {listing(sorted(victims))} gone", shown=True)
 
 
-class Pause(_ProcessFault, NodeFault):
+class Pause(_ProcessFault, base.TriggeredFault, NodeFault):
     """Pauses every process of the targets with SIGSTOP until the fault is healed.
 
     The kernel still accepts packets, which the processes handle when they resume. If pauses overlap, the machine
@@ -207,11 +209,11 @@ class Pause(_ProcessFault, NodeFault):
 
     needs: tuple[Capability, ...] = (Pausable,)
     effects = (Effect.PAUSED,)
-    in_fuzzing = FuzzSpec(injection=_draw_some_nodes)
+    in_fuzzing = FuzzSpec(injection=_draw_some_nodes, triggered=True)
     in_matrix = Column()
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        Options.read(options)
+        self._read_step(options, base.StepOptions.read(options))
         self._stopped: dict[str, frozenset[int]] = {}
 
     async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:

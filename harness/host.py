@@ -8,9 +8,11 @@ import contextlib
 import importlib.util
 import os
 import resource
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness import interpreter
 from harness.errors import MissingError
 
 OPEN_FILES = 1 << 14
@@ -57,6 +59,25 @@ def find_clash() -> str | None:
             fix = "rename it, or remove its directory from Python's import path"
             return f"{spec.origin.removesuffix('/__init__.py')!r} shadows Acked's package {name}: {fix}"
     return None
+
+
+def find_ignored_code() -> str | None:
+    """Return a warning if child processes ignore PYTHONPATH or import another copy of Acked. Otherwise, None."""
+    argv = interpreter.command("-c", "import nodes; print(nodes.__path__[0], end='')")
+    found = os.fsdecode(subprocess.run(argv, capture_output=True, check=False).stdout)
+    tested, own = os.path.realpath(f"{found}/.."), os.path.realpath(f"{__file__}/../..")
+    if "-E" in argv and os.environ.get("PYTHONPATH"):
+        cause = "The runs ignore PYTHONPATH, because Acked was started as root."
+    elif tested != own:
+        cause = f"The runs ignore the code in {own!r}, because it is not installed."
+    else:
+        return None
+    if not found:
+        return f"{cause} Install Acked with pip, or they will fail."
+    return (
+        f"{cause} They use the code in {tested!r}. To test other code, install it, or select a modified "
+        "reference store with `--set settings.code=DIRECTORY`."
+    )
 
 
 MB = 1_000_000

@@ -3,6 +3,7 @@
 import ast
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -107,6 +108,19 @@ def test_a_module_that_shadows_ours_is_named_in_one_line(tmp_path: Path, name: s
     done = acked(tmp_path, "list faults", PYTHONPATH=str(tmp_path))
     assert done.returncode == 64
     assert re.fullmatch(rf"acked: '{tmp_path}/{name}.py' shadows Acked's package {name}: .*\n", done.stderr)
+
+
+def test_a_batch_names_the_tested_code_if_its_workers_ignore_the_users_copy(tmp_path: Path) -> None:
+    installed, line = Path(__file__).resolve().parents[1], "fuzz --seeds 1 --fault kill --json"
+    for name in OURS:
+        shutil.copytree(installed / name, tmp_path / name)
+    assert "warning" not in acked(tmp_path, line, PYTHONPATH="").stderr
+    used = f"They use the code in '{installed}'."
+    ignored = f"The runs ignore PYTHONPATH, because Acked was started as root. {used}"
+    assert (ignored in acked(tmp_path, line, PYTHONPATH=str(tmp_path)).stderr) == (os.geteuid() == 0)
+    argv = [sys.executable, "-m", "harness", *line.split(), "--set", f"settings.code={tmp_path}"]
+    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert f"'{tmp_path}', because it is not installed. {used}" in done.stderr
 
 
 def test_there_is_no_second_way_to_start_python() -> None:

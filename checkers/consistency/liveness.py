@@ -129,7 +129,7 @@ class Liveness(Checker):
         return self._violation(run, "nodes-catch-up", f"the nodes did not converge {within}")
 
     def _violation(self, run: RecordedRun, clause: str, title: str) -> CheckResult:
-        faults = [injection for injection in run.injections if not injection.compared]
+        faults = [each for each in run.injections if not (each.compared or each.never_injected)]
         lines = tuple(
             f"{injection.fault} of {names(injection.intended_targets)}: healed" for injection in faults
         )
@@ -217,7 +217,7 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
     contract = run.contract
     if not run.recovery_expected:
         return "the scenario does not require recovery"
-    unhealed = [injection.fault for injection in run.injections if not injection.heal_proven]
+    unhealed = [each.fault for each in run.injections if not (each.heal_proven or each.never_injected)]
     if unhealed:
         return f"{names(unhealed)} may not have been healed"
     refusing = set(affected_nodes(run.injections, UNRELIABLE_DISK))

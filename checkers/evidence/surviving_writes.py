@@ -8,6 +8,7 @@ Reads between the two failovers are allowed to miss that write.
 from bisect import bisect_left
 from collections.abc import Sequence
 from functools import lru_cache, partial
+from itertools import dropwhile
 from operator import attrgetter
 
 from msgspec import Struct
@@ -85,10 +86,15 @@ class SurvivingWrites:
 
     def _dropped(self, write: SurvivingWrite, epoch: int | None) -> bool:
         """Return whether the election of `epoch` legitimately dropped a write. None stands for any epoch."""
-        permitted = Permit.FAILOVER_SUFFIX in self._facts.contract.permits
-        if not permitted or write.epoch is None or write.offset is None:
+        permits = {Permit.FAILOVER_SUFFIX, Permit.GAVE_UP_ON_PRIMARY}.intersection(
+            self._facts.contract.permits
+        )
+        if not permits or write.epoch is None or write.offset is None:
             return False
-        dropped = {election.epoch for election in self._facts.lineage.drops(write.epoch, write.offset)}
+        drops = self._facts.lineage.drops(write.epoch, write.offset)
+        if Permit.FAILOVER_SUFFIX not in permits:
+            drops = tuple(dropwhile(lambda election: not election.gave_up_on, drops))
+        dropped = {election.epoch for election in drops}
         return bool(dropped) if epoch is None else epoch in dropped
 
 

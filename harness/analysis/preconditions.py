@@ -68,8 +68,8 @@ def tally(
     planned: Sequence[FaultStep], injections: Sequence[Injection], optional: Collection[int] = ()
 ) -> FaultTally:
     """Count the planned faults by outcome. An optional fault that had no effect is left out of the `idle` list."""
-    faults = [each for each in injections if not each.compared and not _never_injected(each)]
-    declined = [each for each in injections if _never_injected(each) and OPERATOR_WAITS in str(each.error)]
+    faults = [each for each in injections if not each.compared and not each.never_injected]
+    declined = [each for each in injections if each.never_injected and OPERATOR_WAITS in str(each.error)]
     missing = Counter(step.fault for step in planned) - Counter(
         each.fault for each in (*faults, *declined) if each.repeats is None
     )
@@ -84,11 +84,6 @@ def tally(
 
 def _is_proved(injection: Injection) -> bool:
     return injection.injection_proven and injection.heal_proven
-
-
-def _never_injected(injection: Injection) -> bool:
-    """Return whether a fault found no target, or was not yet due when the run ended."""
-    return injection.error is not None and injection.idle and injection.injected_ns is None
 
 
 def _state_findings(state: RunState | None, acknowledged: int, *, killed: bool) -> Iterator[Finding]:
@@ -151,7 +146,7 @@ def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Fi
 
 def _injection_findings(injection: Injection, *, late: bool, generated: bool) -> Iterator[Finding]:
     what = _label(injection)
-    if _never_injected(injection):
+    if injection.never_injected:
         yield inconclusive_finding(f"{what} was never injected: {injection.error}")
     elif injection.error is not None:
         yield inconclusive_finding(f"{what} went wrong", injection.error)

@@ -30,8 +30,10 @@ from harness.api.capabilities import (
     RottingDisk,
     SealedDisk,
     StallsFlushes,
+    StopsAtTriggers,
     Switch,
     TrafficShaper,
+    Trigger,
     WipeableDisk,
     WriteCache,
 )

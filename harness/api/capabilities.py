@@ -77,6 +77,25 @@ class CrashPoints(Protocol):
         """
 
 
+class Trigger(Struct, frozen=True):
+    """The moment at which nodes reach `at`, one of `System.triggers`, for the `count`th time within `within_s`."""
+
+    at: str
+    count: int
+    within_s: float
+
+
+@runtime_checkable
+class StopsAtTriggers(Protocol):
+    """A cluster that can stop a server right before or after a step of its protocol."""
+
+    async def run_until(self, trigger: Trigger, nodes: Collection[str]) -> str | None:
+        """Wait until one of `nodes` reaches the trigger, and return its name. Return None if none does in time.
+
+        The node continues as soon as time passes, so the caller must inject its fault without sleeping.
+        """
+
+
 @runtime_checkable
 class PowerControl(Protocol):
     """A machine that can lose power, which kills its processes, disconnects it and discards unflushed data."""

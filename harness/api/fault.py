@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol
 
+from harness.api.capabilities import Trigger
 from harness.api.injection import Effect, Evidence
 from harness.api.machine import Capability, Cluster, Machine
 from harness.api.options import Options
@@ -86,6 +87,10 @@ class Fault(Plugin):
 
     internal_options: Collection[str] = ("seed", "within_s")
     """The options that affect only how Acked injects the fault. Reports omit them when they describe the fault."""
+
+    trigger: Trigger | None = None
+    """If set, the engine waits until one of the targets reaches the trigger, and injects the fault on that node
+    only. `needs` must then include `StopsAtTriggers`."""
 
     in_fuzzing: FuzzSpec | None = None
     """How `acked fuzz` generates the fault. Set this on the class."""

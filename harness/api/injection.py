@@ -171,6 +171,11 @@ class Injection(Struct, frozen=True, kw_only=True):
         return not self.targets and self._settled and any(evidence.idle for evidence in self.injected)
 
     @property
+    def never_injected(self) -> bool:
+        """Whether the fault found no target, missed its trigger, or was not yet due when the run ended."""
+        return self.error is not None and self.idle and self.injected_ns is None
+
+    @property
     def injection_proven(self) -> bool:
         """Whether at least one observation confirms the injection, and all the others are `shown` or `idle`."""
         return self._settled and not self.idle and any(evidence.shown for evidence in self.injected)

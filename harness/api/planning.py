@@ -53,6 +53,10 @@ class FuzzSpec(Struct, frozen=True, kw_only=True):
     """Whether a system's guarantees should hold under this fault."""
     crash: bool = False
     """The fault can be injected at an exact point in a write, such as just before a flush."""
+    triggered: bool = False
+    """The fault accepts one of `System.triggers` as its option `at`."""
+    extra: float = 0.0
+    """The fraction of simulated plans that get this fault in addition to their other faults."""
     operated: bool = False
     """The fuzzer generates the fault only in scenarios with manual failover."""
     own_target: bool = False

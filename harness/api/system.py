@@ -393,6 +393,9 @@ class System(Plugin):
     """Settings for the probe, a run that stalls flushes to see which copies an acknowledgement waits for. They
     must set any client timeout to ten seconds."""
 
+    triggers: tuple[str, ...] = ()
+    """The moments in the protocol at which the simulator can inject a fault, such as `before-send-append`."""
+
     simulated_program: str = ""
     """The Python module that `start` runs, if the backend `sim` can simulate the system. Such a system must
     override `route` or `routed_client`, because the defaults rely on status polling, which simulations omit."""

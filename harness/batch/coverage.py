@@ -91,6 +91,7 @@ class _Cluster:
 def features(events: Iterable[NodeEvent], injections: Sequence[Injection]) -> tuple[str, ...]:
     """Return the sorted features of a run. `events` must be sorted by time."""
     cluster = _Cluster()
+    injections = [each for each in injections if not each.never_injected]
     found = set(_overlaps(injections))
     for event in events:
         if isinstance(event, Stored):

@@ -54,6 +54,8 @@ class RunnerSettings(Struct, frozen=True, kw_only=True):
     """The system and the key of each finding that does not need to be shrunk."""
     pruner: Pruner | None = None
     """Deletes old runs. If it is None, nothing is pruned."""
+    fail_fast: bool = False
+    """Whether to start no more runs after a violation. Runs in progress finish, and findings are still shrunk."""
 
 
 class Runner:
@@ -77,6 +79,7 @@ class Runner:
         self._tries = Retries(maker, self._budget, watcher.note)
         self._findings = ShrinkQueue(before, settings.shrunk)
         self._next: PlannedRun | None = None
+        self._stopped_early = False
         self._tasks: dict[asyncio.Task[None], str] = {}
         """The tasks in progress, each with the name of its backend."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
@@ -107,7 +110,8 @@ class Runner:
     def _fill_jobs(self) -> None:
         while len(self._tasks) < (jobs := self._settings.jobs):
             busy = set(filter(assembly.is_exclusive, self._tasks.values()))
-            planned = self._next = self._next or self._resume(busy)
+            self._next = self._next or self._resume(busy)
+            planned = None if self._stopped_early else self._next
             over = (
                 self._executor.interrupts.stop.is_set() or self._journal.failure or self._budget.left_s <= 0
             )
@@ -130,7 +134,7 @@ class Runner:
         while (planned := self._suite.next(left_s, busy)) is not None:
             if entry := self._journal.replay(planned):
                 self._suite.take(planned, entry)
-                self._findings.add(planned, entry)
+                self._add_findings(planned, entry)
             elif record.starts > 1 and (entry := recover_violation(self._directory, planned, record.known)):
                 self._take_result(planned, entry)
             else:
@@ -173,9 +177,16 @@ class Runner:
             retention.discard_attempts(self._directory, planned.name)
             entry = replace(entry, summary=replace(entry.summary, directory=None, checks=()))
         self._journal.add(entry)
-        self._findings.add(planned, entry)
+        self._add_findings(planned, entry)
         if self._settings.pruner:
             self._settings.pruner.add_and_prune(self._directory, entry, datetime.now(UTC))
+
+    def _add_findings(self, planned: PlannedRun, entry: JournalEntry) -> None:
+        self._findings.add(planned, entry)
+        unexpected = is_violation(entry, self._record.known) and not entry.expects_violation
+        if unexpected and self._settings.fail_fast and not self._stopped_early:
+            self._stopped_early = True
+            self._watcher.note(f"{planned.name} found a violation, so --fail-fast starts no more runs")
 
     async def _shrink(self, order: ShrinkRequest, slice_s: float) -> None:
         limit = f", for at most {slice_s:.0f} s" if math.isfinite(slice_s) else ""

@@ -186,8 +186,8 @@ def as_script(scenario: Scenario, recording: Path) -> tuple[Scenario, ...]:
 
 
 def _named(step: FaultStep, injection: Injection | None, started_ns: int) -> FaultStep:
-    """Pin a fault step to the nodes and the start time that were recorded for it, if any."""
-    if injection is None or not injection.intended_targets:
+    """Pin a fault step to the nodes and the start time that were recorded for it, unless it has a trigger."""
+    if injection is None or not injection.intended_targets or assembly.fault(step).trigger:
         return step
     at_s = round((injection.from_ns - started_ns) / 1e9, 6)
     return replace(step, target="+".join(injection.intended_targets), at_s=at_s, bind=None)

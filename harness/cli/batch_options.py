@@ -86,6 +86,7 @@ class BatchOptions(NamedTuple):
     resume: Path | None
     max_size: int | None
     allow_skipped: bool
+    fail_fast: bool
     fail_on: FailOn
     results: Path
     as_json: bool
@@ -166,6 +167,7 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         @click.option(
             "--allow-skipped", is_flag=True, help="Allow a pass even if this host cannot run some test cases."
         )
+        @click.option("--fail-fast", is_flag=True, help="Start no more runs after the first violation.")
         @options.fail_on
         @click.option(
             "--results",

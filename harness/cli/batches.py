@@ -15,7 +15,7 @@ from typing import NamedTuple
 import click
 from msgspec.structs import replace
 
-from harness import files
+from harness import files, host
 from harness.api import sharing
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
@@ -122,6 +122,8 @@ def check(scenarios: Sequence[Scenario], chosen: BatchOptions, results: Path) ->
     for each in scenarios:
         on_hosts = chosen.hosts and assembly.runs_on_hosts(each.backend)
         assembly.backend(each, chosen.hosts.hosts if chosen.hosts and on_hosts else None)
+    if not chosen.scheduler and (warning := host.find_ignored_code()):
+        click.echo(f"acked: warning: {warning}", err=True)
     return DaskWorkers.connect(chosen.scheduler) if chosen.scheduler else None
 
 
@@ -179,6 +181,7 @@ def work(
     maker = Attempts(
         steps.catch_signals(), hosts=chosen.hosts.arguments if chosen.hosts else (), remote=remote
     )
+    settings = replace(settings, fail_fast=chosen.fail_fast)
     with progress.show(), sharing.share():
         runner = Runner(
             suite, progress.directory, progress.record, settings=settings, maker=maker, watcher=progress

@@ -6,7 +6,8 @@ _HEADINGS = {
     "What to test": "--system --config --mode --scenario --fault --probe --full --bug --no-hints --nodes --set",
     "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
     "--scheduler",
-    "How to run": "--seed --seeds --repeat --times --time-limit --budget --jobs --shrink --resume --trust --list",
+    "How to run": "--seed --seeds --repeat --times --time-limit --budget"
+    " --fail-fast --jobs --shrink --resume --trust --list",
     "Verdict and exit code": "--expect-no-loss --allow-skipped --fail-on --exit-codes",
     "Output": "--verbose --json --results --directory --name --max-size --help",
 }

@@ -24,6 +24,7 @@ BUILT_IN: Mapping[Capability, str] = {
     capabilities.PowerControl: "machines that can lose power",
     capabilities.WipeableDisk: "machines that can lose their disk",
     capabilities.CrashPoints: "machines whose processes can be crashed at a chosen step",
+    capabilities.StopsAtTriggers: "simulated machines, which can stop at a trigger",
     capabilities.FaultyDisk: "machines whose disks can be made to fail",
     capabilities.StallsFlushes: "machines whose disks can stall their flushes",
     capabilities.RottingDisk: "machines on whose disks bits can flip",

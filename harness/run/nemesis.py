@@ -6,7 +6,8 @@ or an interrupt. An error in a fault is recorded and does not stop the run, but 
 taken effect.
 
 On slow backends, and in plans that wait for conditions, one step can take so long that later steps would overtake
-it. In those runs, `StepOrder` postpones the later steps until the slow step has finished.
+it. In those runs, `StepOrder` postpones the later steps until the slow step has finished. A step with a
+trigger postpones nothing, because a later step may be what causes the trigger.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.capabilities import StopsAtTriggers, Trigger
 from harness.api.fault import Fault, World, effects_of
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.errors import AckedError, NodeError
@@ -31,6 +33,7 @@ from harness.run.targets import ResolvedTargets, Targets
 from harness.scenario import assembly
 from harness.scenario.scenario import WAIT_S, Condition, FaultStep, Precondition
 from harness.tasks import cancel_and_wait, refuse_stray_cancellation
+from harness.text import plural
 
 INJECT_S = 30.0
 HEAL_S = 30.0
@@ -85,7 +88,9 @@ class FaultSchedule:
     def __post_init__(self) -> None:
         self._inject_s = INJECT_S + self.patience_s
         self._heal_s = HEAL_S + self.patience_s
-        self._in_order = bool(self.patience_s) or any(step.longest_wait_s for step, _ in self.plan)
+        self._in_order = bool(self.patience_s) or any(
+            step.longest_wait_s and not fault.trigger for step, fault in self.plan
+        )
         self._steps = dict(enumerate(self.plan, self.first_id))
         self._injected = {id_: asyncio.Event() for id_ in self._steps}
         self._ending = asyncio.Event()
@@ -95,7 +100,9 @@ class FaultSchedule:
     def start(self, start_ns: int) -> None:
         """Start all injections. The `at_s` of each step counts from `start_ns`."""
         now_s, moments = (self.clock.now_ns() - start_ns) / 1e9, dict[Hashable, float]()
-        for id_, (step, _) in self._steps.items():
+        for id_, (step, fault) in self._steps.items():
+            if fault.trigger:
+                continue
             moments[id_, "inject"] = step.at_s
             if step.for_s is not None:
                 moments[id_, "heal"] = _heal_at_s(step)
@@ -175,7 +182,7 @@ class FaultSchedule:
         if step.bind is not None:
             self.targets.bind(step.bind, found.nodes)
         began_ns = self.clock.now_ns()
-        first = _with_targets(replace(blank, aim=aim), found)
+        first = _with_targets(replace(blank, aim=found.nodes[0] if fault.trigger else aim), found)
         await self._inject_and_heal(first, step, fault, draws)
         with contextlib.suppress(Interrupted, NodeError, TimeoutError):
             await self._repeat(first, step, draws, began_ns)
@@ -218,7 +225,8 @@ class FaultSchedule:
                 if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
                     await self._after_promotion(injection)  # a promotion has no duration
                 elif Effect.SWITCHED_OVER not in (blank.effects or ()):
-                    await self._ends_before(_heal_at_s(step) if blank.repeats is None else None, step.for_s)
+                    on_schedule = blank.repeats is None and not fault.trigger
+                    await self._ends_before(_heal_at_s(step) if on_schedule else None, step.for_s)
                 injection = await self._collect_evidence(await self._keep_active(injection, step), fault)
         finally:
             await self._heal(injection, fault)
@@ -256,11 +264,22 @@ class FaultSchedule:
         async def is_alive(name: str) -> bool:
             return bool(await self.world.machine(name).alive())
 
+        if fault.trigger:
+            return await self._await_trigger(fault.trigger, await self.targets.resolve(aim or "all", draws))
         if not plugins.implements(fault, Fault.suits):
             return await self.targets.resolve(aim, draws, is_alive)
         found = await self.targets.resolve(aim, draws, suits := partial(fault.suits, self.world))
         await self.targets.wait_until_suitable(found.nodes, suits)
         return found
+
+    async def _await_trigger(self, trigger: Trigger, watched: ResolvedTargets) -> ResolvedTargets:
+        assert isinstance(self.world.cluster, StopsAtTriggers), "a fault with a trigger needs this capability"
+        if (node := await self.world.cluster.run_until(trigger, watched.nodes)) is None:
+            raise NodeError(
+                f"{', '.join(watched.nodes)} did not reach {trigger.at} {plural(trigger.count, 'time')} "
+                f"within {trigger.within_s:g} s"
+            )
+        return ResolvedTargets(nodes=(node,))
 
     async def _collect_evidence(self, injection: Injection, fault: Fault) -> Injection:
         search = partial(fault.evidence, self.world, injection.targets)
@@ -293,6 +312,9 @@ class FaultSchedule:
         except Exception as error:
             injection = replace(injection, error=f"inject: {_text(error)}")
         else:
+            if fault.trigger and any(each.shown for each in evidence_items):
+                reached = Evidence(what=f"{injection.targets[0]} reached {fault.trigger.at}", shown=True)
+                evidence_items = (reached, *evidence_items)
             injection = replace(
                 injection, effects=effects_of(fault), injected=evidence_items, injected_ns=self.clock.now_ns()
             )
@@ -320,8 +342,8 @@ class FaultSchedule:
     async def _ends_before(self, at_s: float | None, seconds: float | None) -> bool:
         """Wait until the scenario's time is `at_s`, and return whether the run ended first.
 
-        `seconds` is the expected length of the wait. If it is None, wait until the run ends. A repetition has no
-        `at_s`, and waits for `seconds`.
+        `seconds` is the expected length of the wait. If it is None, wait until the run ends. If `at_s` is
+        None, wait exactly `seconds`.
         """
         if self._in_order and at_s is not None and seconds is not None:
             with contextlib.suppress(Interrupted):

@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import pytest
 
-from harness.host import find_clash
+from harness.host import find_clash, find_ignored_code
 
 if TYPE_CHECKING:
     from harness.testing.runs import Acked, LiveCluster
 
 _ACKED = pytest.StashKey["Acked"]()
+_DISCARDED = "Generated fault plans that were discarded"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -49,6 +50,11 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+def pytest_report_header() -> list[str]:
+    """Warn if the runs would not use the code that the user expects."""
+    return [f"acked: warning: {warning}"] if (warning := find_ignored_code()) else []
+
+
 @pytest.fixture
 def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
     """Run scenarios with `acked.run()`, or start a cluster with `acked.start()`."""
@@ -71,8 +77,24 @@ def acked(request: pytest.FixtureRequest) -> Iterator["Acked"]:
         forced={name: value for name, value in forced.items() if value is not None},
         options=("--nodes-file", str(home / option.acked_nodes_file)) if option.acked_nodes_file else (),
     )
+    if getattr(request.function, "is_hypothesis_test", False):
+        _adjust_hypothesis(getattr(request.function, "__func__", request.function))
     yield fixture
     fixture.close()
+
+
+def _adjust_hypothesis(test: Any) -> None:
+    """Allow slow examples that share the fixture, and omit the phase `explain`, which needs hundreds of runs."""
+    from hypothesis import HealthCheck, Phase, settings
+
+    # Hypothesis has no public way to change the settings of a test that may already have some.
+    own = test._hypothesis_internal_use_settings
+    test._hypothesis_internal_use_settings = settings(
+        own,
+        deadline=None,
+        phases=[phase for phase in own.phases if phase is not Phase.explain],
+        suppress_health_check=[*own.suppress_health_check, HealthCheck.function_scoped_fixture],
+    )
 
 
 @pytest.fixture
@@ -95,6 +117,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """If a test fails, link Acked's HTML reports from its output, from JUnit XML and from pytest-html."""
     report = yield
+    if report.when == "call" and _ACKED in item.stash and (runs := item.stash[_ACKED].discarded):
+        report.sections.append((_DISCARDED, "\n".join(f"{run.directory}: {run!r}" for run in runs)))
     if report.failed and _ACKED in item.stash:
         item.stash[_ACKED].close()
         for page in item.stash[_ACKED].pages():
@@ -110,3 +134,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
                 link = import_module("pytest_html.extras").url(page.as_uri(), name="Acked's report")
                 vars(report).setdefault("extras", []).append(link)
     return report
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """List the discarded runs of the tests that passed. For a failed test, pytest has already printed them."""
+    for report in terminalreporter.stats.get("passed", ()):
+        if runs := dict(report.sections).get(_DISCARDED):
+            terminalreporter.write_line(f"{_DISCARDED} in {report.nodeid}:\n{runs}")

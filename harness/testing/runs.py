@@ -8,6 +8,7 @@ import contextlib
 import json
 import math
 import re
+import shlex
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +20,7 @@ import msgspec
 import pytest
 
 from harness import interpreter
+from harness.analysis import preconditions
 from harness.api import Injection, NodeStatus
 from harness.api.system import primary_of
 from harness.errors import AckedError
@@ -31,6 +33,7 @@ from harness.report.run_page import REPORT_FILE
 from harness.run import steering
 from harness.run.steering import SteeringReply, SteeringRequest
 from harness.scenario import overrides, scenario_file, yaml_document
+from harness.scenario.generated.scenarios import with_promotions
 from harness.scenario.scenario import Scenario
 from harness.text import escape_invisible
 from harness.verdict import Verdict
@@ -60,6 +63,12 @@ class FinishedRun(RunResult, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"<{self.verdict}: {escape_invisible(self.headline)}>"
+
+
+class FaultPlan(list[dict[str, Any]]):
+    """Steps that `fault_plans` has generated. `fields` contains defaults for the other fields of the scenario."""
+
+    fields: Mapping[str, Any]
 
 
 class _Child:
@@ -197,11 +206,22 @@ class Acked:
     """Scenario fields from pytest's command line. They override all other fields."""
     options: Sequence[str]
     """Further options of `acked run`."""
+    discarded: list[FinishedRun] = field(default_factory=list)
+    """The runs of generated plans whose preconditions were not met, such as a fault that took effect."""
     _children: list[_Child] = field(default_factory=list)
     _clusters: list[LiveCluster] = field(default_factory=list)
+    _examples: dict[str, _Child] = field(default_factory=dict)
+    """The runs of generated plans by the text of their scenario. The most recently used run comes last."""
 
     def run(self, scenario: str | Path | None = None, **fields: Any) -> FinishedRun:
-        """Run a scenario and return its result, whatever the verdict. An invalid scenario fails the test."""
+        """Run a scenario and return its result, whatever the verdict. An invalid scenario fails the test.
+
+        If `faults` comes from `fault_plans`, the verdict is `passed` or `failed`. Hypothesis discards a run whose
+        preconditions were not met. Any other inconclusive run, or an error, fails the test.
+        """
+        if isinstance(plan := fields.get("faults"), FaultPlan):
+            fields = {**plan.fields, **self.marked, **fields, "faults": list(plan)}
+            return self._run_example(with_promotions(self._scenario(scenario, fields)))
         return self._spawn(self._scenario(scenario, fields), steered=False).result()
 
     def start(self, scenario: str | Path | None = None, **fields: Any) -> LiveCluster:
@@ -224,11 +244,34 @@ class Acked:
             child.wait()
 
     def pages(self) -> list[Path]:
-        """Return the paths of the HTML reports of the runs that have ended."""
-        return [child.directory / REPORT_FILE for child in self._children if child.directory]
+        """Return the paths of the HTML reports of the runs that have ended. Of generated plans, only the last."""
+        earlier = list(self._examples.values())[:-1]
+        return [
+            each.directory / REPORT_FILE for each in self._children if each.directory and each not in earlier
+        ]
 
     def __repr__(self) -> str:
         return f"<Acked, with runs in {self.results}>"
+
+    def _run_example(self, scenario: Scenario) -> FinishedRun:
+        import hypothesis
+
+        # Hypothesis repeats a failing example and requires the same result, which real servers cannot guarantee.
+        text = scenario_file.dump(scenario)
+        earlier = self._examples.pop(text, None)
+        child = self._examples[text] = earlier or self._spawn(scenario, steered=False)
+        run = child.result()
+        hypothesis.note(
+            f"To repeat this example: acked run {shlex.quote(str(run.directory / 'scenario.yaml'))}"
+        )
+        if run.verdict is Verdict.FAILED or (run.verdict is Verdict.PASSED and run.faults.proved):
+            return run
+        unpassed = {check.checker for check in run.checks if check.verdict is not Verdict.PASSED}
+        if run.verdict is not Verdict.ERROR and unpassed <= {preconditions.NAME}:
+            self.discarded.append(run)
+            hypothesis.reject()
+        # Hypothesis tells failures apart by their type, so a violation cannot shrink to one of these runs.
+        pytest.fail("\n".join(map(escape_invisible, summary_text.lines(run))))
 
     def _spawn(self, scenario: Scenario, *, steered: bool) -> _Child:
         self._children.append(

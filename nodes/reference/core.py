@@ -111,7 +111,7 @@ class NodeCore:
         """Answer a client's request; see `SendReply`."""
         self.out.append(fx.SendReply(request, body, until_ns))
 
-    def report(self, event: str, now: int, **details: Any) -> None:
+    def report(self, event: fx.EventName, now: int, **details: Any) -> None:
         """Emit a node event: a JSON record of a state change, for the harness or for the node's text log."""
         self.out.append(fx.Report({"event": event, "at": now, **details}))
 

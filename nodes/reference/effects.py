@@ -4,12 +4,17 @@ Most effects complete before the next one begins, so a crash between two effects
 Slow effects run in the background, and their docstrings name the `Node` method that is called on completion.
 """
 
-from typing import Any
+from typing import Any, Literal
 
 from nodes.reference.log import Range
 from nodes.reference.messages import Message
 from nodes.reference.readonly import readonly, readonly_keywords
 from nodes.reference.rules import Record
+
+EventName = Literal[
+    "started", "stored", "applied", "truncated", "waiting", "elected", "stepped_down", "degraded", "restored"
+]
+"""The node events that a `Report` can contain."""
 
 
 @readonly_keywords

@@ -247,8 +247,16 @@ class Exit(enum.IntEnum):
     IN_USE = 75
 
 
-async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> Exit:
-    """Run a node until it fails or has shut down, and return the exit status."""
+async def run_node(
+    settings: NodeSettings,
+    directory: Path,
+    host: StoreHost,
+    attach: Callable[[Server], None] = lambda server: None,
+) -> Exit:
+    """Run a node until it fails or has shut down, and return the exit status.
+
+    `attach` is called before the server starts, so that the simulator can trace it.
+    """
 
     def ended(status: Exit, why: str) -> Exit:
         host.log(f"{settings.name}: {why}")
@@ -267,6 +275,7 @@ async def run_node(settings: NodeSettings, directory: Path, host: StoreHost) -> 
     me = settings.members[settings.names.index(settings.name)]
     try:
         server = Server(settings, storage, host=host)
+        attach(server)
         host.on_terminate(server.shut_down)
         await server.run(me.host, me.port)
     except FatalError as error:

@@ -52,6 +52,7 @@ from harness.api import (
 from nodes.reference import bugs
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
+from nodes.reference.triggers import TRIGGERS
 from nodes.source_code import OWN_CODE, load
 from nodes.systems import own_code, planting
 from nodes.systems.own_code import ConnectionPool
@@ -151,7 +152,7 @@ def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, A
     }
     if mode in (Mode.SEMI_SYNC, Mode.SEMI_SYNC_MEMORY) and nodes > 2 and draws.chance(0.3):
         settings["k"] = 2
-    if mode not in (Mode.ASYNC, Mode.QUORUM) and draws.chance(0.4):
+    if mode not in (Mode.ASYNC, Mode.QUORUM) and draws.chance(0.4 if wanted.faults else 0.55):
         settings["degrade_after_ms"] = draws.choice((100, 400, 1000))
     if draws.chance(0.2):
         settings["visibility"] = "on_apply"
@@ -253,6 +254,7 @@ class ReferenceSystem(System):
     title = "reference store"
     switchover_by = "the store's own command"
     simulated_program = "nodes.reference"
+    triggers = TRIGGERS
     examples = Path(__file__).with_name("examples")
     planted_bugs = bugs.BUGS
     known_bad_configurations = (

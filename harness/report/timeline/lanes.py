@@ -74,6 +74,7 @@ def of_faults(injections: Sequence[Injection], end_ns: int) -> list[Track]:
 
 
 def _band(injection: Injection, end_ns: int) -> TrackSpan:
+    end_ns = injection.from_ns if injection.never_injected else end_ns
     remark = "" if injection.injection_proven else "(idle)" if injection.idle else "(no evidence)"
     label = " ".join(filter(None, (injection.fault, ", ".join(injection.intended_targets), remark)))
     return TrackSpan(

@@ -9,6 +9,8 @@ that coincide with each other or with the expiry of a timeout. There are also th
   A third node then restarts. If that node forgets that it granted the primary's lease, it votes for the replica.
 - For a real database, a plan may begin by isolating the primary, which is the likeliest way to lose writes.
 - A *chain* is a sequence of steps that wait for events, such as an election.
+
+In the simulator, `Planner.enrich` then adds steps for situations that these plans rarely produce.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,9 +21,16 @@ from msgspec.structs import replace
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
 from harness.scenario import assembly
-from harness.scenario.assembly import in_fuzzing
-from harness.scenario.generated.fault_steps import FAILOVER_S, NEAR_S, Chains, StepGenerator, ends_at_s
-from harness.scenario.scenario import FaultStep
+from harness.scenario.assembly import in_fuzzing, is_built_in
+from harness.scenario.generated.fault_steps import (
+    FAILOVER_S,
+    NEAR_S,
+    Chains,
+    StepGenerator,
+    ends_at_s,
+    possible,
+)
+from harness.scenario.scenario import Condition, FaultStep
 
 LEASE_RACE = 0.5
 """The fraction of plans that begin with a lease race, if the clients pause for long enough."""
@@ -40,6 +49,14 @@ ISOLATION = 0.4
 
 CHAINED = 0.4
 """The fraction of plans that consist of chains, among those with no lease race or initial isolation."""
+
+DEGRADED = 0.5
+"""The fraction of simulated plans that force the primary into degraded mode, if it has such a mode."""
+
+TRIGGERED = 0.5
+"""The fraction of simulated plans that get faults with a trigger."""
+MOST_TRIGGERS = 6
+"""A plan gets up to this many such faults, because most triggers do not occur in a given run."""
 
 
 def overlap(kind: str, other: str, same_node: bool) -> str:
@@ -75,6 +92,43 @@ class Planner:
         if draws.chance(OVERLAPPED):
             self._add_overlap(steps, seen)
         return ordered(_stretched(steps, self._steps.scale))
+
+    def enrich(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
+        """Add rare faults, a period in degraded mode, and faults with a trigger to some nonempty plans."""
+        draws, steps = self._draws, _stretched(plan, 1 / self._steps.scale, digits=9)
+        for kind in filter(is_built_in, possible(self._steps.lacking)):
+            if draws.chance(in_fuzzing()[kind].extra):
+                at_s = 0.2 + draws.unit() * self._moment_s(steps)
+                steps.append(
+                    self._steps.step_of(kind, min(at_s, self._steps.end_s), self._steps.duration_s())
+                )
+        if self._steps.degrades and draws.chance(DEGRADED):
+            for_s = max(self._steps.timeouts_s) + self._steps.duration_s()
+            at_s = max(NEAR_S, self._moment_s(steps) - for_s * (0.5 + draws.unit()))
+            steps.append(self._chains.removal(draws.choice(("replica", "replicas")), at_s, for_s))
+        if self._steps.triggers and draws.chance(TRIGGERED):
+            steps += [self._triggered(self._moment_s(steps)) for _ in range(1 + draws.below(MOST_TRIGGERS))]
+        return ordered(_stretched(steps, self._steps.scale))
+
+    def _moment_s(self, steps: Sequence[FaultStep]) -> float:
+        """Choose a time just before one of the steps begins or ends, which is when rare messages are sent."""
+        step = self._draws.choice(steps)
+        return max(0.0, min(self._steps.end_s, self._draws.choice((step.at_s, ends_at_s(step)))) - 0.001)
+
+    def _triggered(self, at_s: float) -> FaultStep:
+        """Generate a fault on whichever node reaches a random trigger. It may last until the next election."""
+        draws = self._draws
+        kind = draws.choice([kind for kind in self._steps.kinds if in_fuzzing()[kind].triggered])
+        options = {
+            **self._steps.isolating.get(kind, {}),
+            "at": draws.choice(self._steps.triggers),
+            "count": draws.choice((1, 1, 1, 2)),
+            "within_s": draws.choice((2.0, 4.0)),
+        }
+        step = FaultStep(fault=kind, target="all", at_s=at_s, for_s=self._steps.duration_s(), options=options)
+        if self._steps.manual or draws.chance(0.7):
+            return step
+        return self._chains.link(replace(step, for_s=NEAR_S), until=Condition.NEW_PRIMARY)
 
     def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
         """Return a plan with one step removed, moved or added."""

@@ -67,6 +67,10 @@ class Timing(Struct, frozen=True, kw_only=True):
     """Whether failover is manual, so that the plan must include promotions."""
     careful: bool = False
     """Whether a manual failover first crashes the primary and always promotes the most advanced replica."""
+    degrades: bool = False
+    """Whether the primary stops waiting for replicas that do not answer."""
+    triggers: tuple[str, ...] = ()
+    """The moments in the system's protocol at which the simulator can inject a fault."""
     final_cut: bool = False
     """Whether the run can end with a power cut on all nodes."""
     lacking: tuple[str, ...] = ()
@@ -90,6 +94,7 @@ class StepGenerator:
             kind for kind in kinds if kind in self.isolating or effects(kind) & {Effect.KILLED, Effect.PAUSED}
         ]
         self.timeouts_s = [each / self.scale for each in timing.timeouts_s]
+        self.degrades, self.triggers = timing.degrades, timing.triggers
         self.nodes = scenario.nodes
         span_s = scenario.time_limit_s / self.scale
         self.end_s = max(span_s - last_s, span_s / 4)
@@ -166,13 +171,13 @@ class Chains:
         draws = self._steps.draws
         for number in range(2 + draws.below(2)):
             when = draws.choice((None, Condition.ACKNOWLEDGED, Condition.CAUGHT_UP)) if number else None
-            step = self._removal("primary", at_s, draws.choice(BRIEF_S))
-            step = self._link(step, when=when, bind=f"{name}-{number}")
+            step = self.removal("primary", at_s, draws.choice(BRIEF_S))
+            step = self.link(step, when=when, bind=f"{name}-{number}")
             if self._steps.manual:
                 former = f"${name}-{number - 1}" if number and draws.chance(0.5) else None
                 links = self._handover(step, former)
             else:
-                links = [self._link(step, until=Condition.NEW_PRIMARY)]
+                links = [self.link(step, until=Condition.NEW_PRIMARY)]
             yield from links
             at_s = max(map(ends_at_s, links)) + draws.choice(BRIEF_S)
 
@@ -189,12 +194,12 @@ class Chains:
         """Yield a fault that makes a node lag, and then faults on that node or the primary during the catch-up."""
         draws = self._steps.draws
         away_s = draws.choice((0.5, 1.5, 3.0))
-        yield replace(self._removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
+        yield replace(self.removal(draws.choice(("replica", "replica", "primary")), at_s, away_s), bind=name)
         at_s += away_s + BRIEF_S[0]
         kinds = [kind for kind in self._steps.kinds if not in_fuzzing()[kind].own_target]
         for target in draws.shuffled((f"${name}", "primary"))[: 1 + draws.below(2)]:
             step = self._steps.step_of(draws.choice(kinds), at_s, self._steps.duration_s())
-            yield self._link(step, target=target, when=draws.choice((None, Condition.CATCHING_UP)))
+            yield self.link(step, target=target, when=draws.choice((None, Condition.CATCHING_UP)))
             at_s += draws.choice(BRIEF_S)
 
     def _last_holders(self, at_s: float, name: str) -> Iterator[FaultStep]:
@@ -202,21 +207,22 @@ class Chains:
         draws = self._steps.draws
         lag_s = draws.choice((0.1, 0.5, self._steps.near_timeout_s()))
         alone = self._steps.nodes < 3 or draws.chance(0.3)
-        yield self._removal("replicas" if alone else "slowest", at_s, lag_s + 2 * NEAR_S)
+        yield self.removal("replicas" if alone else "slowest", at_s, lag_s + 2 * NEAR_S)
         holders = ("primary",) if alone else draws.choice((("holder", "primary"), ("primary+holder",)))
         for number, target in enumerate(holders):
-            step = self._removal(target, at_s + lag_s + number * NEAR_S, self._steps.duration_s())
-            step = step if number else self._link(step, when=Condition.ACKNOWLEDGED, bind=name)
+            step = self.removal(target, at_s + lag_s + number * NEAR_S, self._steps.duration_s())
+            step = step if number else self.link(step, when=Condition.ACKNOWLEDGED, bind=name)
             yield from self._handover(step, None) if self._steps.manual and "primary" in target else (step,)
 
-    def _removal(self, target: str, at_s: float, for_s: float) -> FaultStep:
+    def removal(self, target: str, at_s: float, for_s: float) -> FaultStep:
+        """Return a step that makes `target` unavailable."""
         kind = self._steps.draws.choice(self._steps.removing)
         step = self._steps.step_of(kind, at_s, for_s)
         return replace(
             step, target=target, for_s=for_s, options=self._steps.isolating.get(kind, step.options)
         )
 
-    def _link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
+    def link(self, step: FaultStep, **changes: Condition | str | None) -> FaultStep:
         """Apply `changes` to a step. If it has a condition, let it wait for longer than any timeout."""
         step = replace(step, **changes)
         return replace(step, wait_s=1.5 * max(self._steps.timeouts_s)) if step.when or step.until else step

@@ -19,8 +19,10 @@ from harness.scenario import assembly
 from harness.scenario.assembly import in_fuzzing
 from harness.scenario.generated.fault_plans import Planner
 from harness.scenario.generated.fault_steps import (
+    FAILOVER_S,
     StepGenerator,
     Timing,
+    careful_promotion,
     effects,
     ends_at_s,
     needs,
@@ -127,6 +129,8 @@ def scenario(
         replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
     )
     faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(seen, long=long)
+    if faults and simulated and not fuzz_target.faults:
+        faults = _planner(draws, generated, timing, fuzz_target).enrich(faults)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
         # End the run soon after its last fault, because the remaining time would test little.
         last_s = fuzz_target.last_s * timing.scale
@@ -140,6 +144,21 @@ def mutate(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
     draws = Draws(derive(seed, "mutation"))
     planner = _planner(draws, parent, _timing(parent, fuzz_target), fuzz_target)
     return replace(parent, name=f"seed-{seed}", seed=seed, faults=planner.mutate(parent.faults))
+
+
+def with_promotions(scenario: Scenario) -> Scenario:
+    """If failover is manual, promote the most advanced replica during each long enough crash of the primary."""
+    if not _timing(scenario, FuzzTarget()).manual:
+        return scenario
+    promotions = (
+        careful_promotion(step.at_s)
+        for step in scenario.faults
+        if step.target == "primary"
+        and Effect.KILLED in effects(step.fault)
+        and (step.for_s or 0) >= FAILOVER_S
+    )
+    in_time = (step for step in promotions if step.at_s < scenario.time_limit_s)
+    return replace(scenario, faults=(*scenario.faults, *in_time))
 
 
 def _few_kinds(draws: Draws, mode: Mode, kinds: Sequence[str]) -> Sequence[str]:
@@ -195,6 +214,8 @@ def _timing(scenario: Scenario, fuzz_target: FuzzTarget) -> Timing:
         timeouts_s=timeouts_s,
         scale=scale,
         manual=manual,
+        degrades=assembly.contract(system).copies.degrades,
+        triggers=system.triggers,
         careful=not plugins.implements(system, System.report),
         final_cut=POWER_CUT in possible(fuzz_target.lacking)
         and not plugins.implements(system, System.open_copy),

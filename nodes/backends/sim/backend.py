@@ -1,18 +1,20 @@
 """The entry point of the backend `sim`: creates a cluster of simulated machines and the network between them."""
 
 import asyncio
+import contextlib
 import datetime
 from collections.abc import Collection, Mapping
 from functools import partial
 
 from harness.api.backend import Backend
+from harness.api.capabilities import Trigger
 from harness.api.machine import CLIENTS, Cluster, ClusterConfig
 from harness.errors import HarnessError
 from nodes.backends.links import PacketNetwork
 from nodes.backends.sim.loop import Owner, VirtualLoop
 from nodes.backends.sim.machine import SimulatedMachine
 from nodes.backends.sim.network import NetworkHost, TcpNetwork, send_packet
-from nodes.backends.sim.process import SimulatedKernel, SimulatedProcess
+from nodes.backends.sim.process import SUSPENDED_NS, Breakpoint, SimulatedKernel, SimulatedProcess
 from nodes.backends.sim.random_streams import RandomStreams
 
 _BEGIN = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -47,6 +49,7 @@ class SimulatedCluster(PacketNetwork):
 
     def __init__(self, config: ClusterConfig) -> None:
         self.machines: dict[str, SimulatedMachine] = {}
+        self._kernels: dict[str, SimulatedKernel] = {}
         loop = asyncio.get_running_loop()
         if not isinstance(loop, VirtualLoop):
             raise HarnessError("simulated machines need a VirtualLoop")
@@ -60,7 +63,7 @@ class SimulatedCluster(PacketNetwork):
         loop.internet = self._net
         for number, name in enumerate(config.names, start=1):
             address = f"10.99.0.{number}" if config.ip == 4 else f"fd99::{number}"
-            kernel = SimulatedKernel(
+            kernel = self._kernels[name] = SimulatedKernel(
                 name, self._net, streams, config.directory / "logs" / name, config.on_unexpected_exit
             )
             on_line = None if config.on_line is None else partial(config.on_line, name)
@@ -92,6 +95,22 @@ class SimulatedCluster(PacketNetwork):
                 return bool(await answer)
         except TimeoutError:
             return False
+
+    async def run_until(self, trigger: Trigger, nodes: Collection[str]) -> str | None:
+        stopped = asyncio.Queue[str]()
+
+        def notify(kernel: SimulatedKernel) -> None:
+            due_ns = self._loop.time_ns() + SUSPENDED_NS
+            self._loop.scheduler.at_ns(due_ns, stopped.put_nowait, kernel.station.name)
+
+        shared = Breakpoint((trigger.at,), trigger.count, notify)
+        with contextlib.ExitStack() as watching, contextlib.suppress(TimeoutError):
+            for name in nodes:
+                self._kernels[name].trace_steps()
+                watching.enter_context(self._kernels[name].watch(shared))
+            async with asyncio.timeout(trigger.within_s):
+                return await stopped.get()
+        return None
 
     async def connections(self, one: str, other: str) -> Collection[int]:
         return tuple(self._net.connections(one, other))

@@ -106,12 +106,12 @@ class Scheduler:
     def end(self, owner: Owner) -> None:
         """Drop the events of a process that has exited, and close its coroutines."""
         owner.dead = True
-        owner.waiting.clear()
         current, self.owner = self.owner, owner
         for task in list(owner.tasks):
             if not task.done():
                 _close(task)
         self.owner = current
+        owner.waiting.clear()  # only now, because an event may hold the last reference to a task
 
     def after(
         self,

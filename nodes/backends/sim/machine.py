@@ -1,6 +1,7 @@
 """A machine of the backend `sim`: the interfaces of `harness.api`, implemented in memory and in virtual time."""
 
 import asyncio
+import contextlib
 import itertools
 import random
 import signal
@@ -17,7 +18,7 @@ from harness.api.machine import CommandResult, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
 from nodes.backends.sim.disk_faults import DiskFaultInjector
-from nodes.backends.sim.process import PendingCrash, Program, SimulatedKernel, SimulatedProcess
+from nodes.backends.sim.process import Breakpoint, Program, SimulatedKernel, SimulatedProcess
 from nodes.backends.sim.random_streams import RandomStreams
 
 _STORE = "nodes.reference"
@@ -144,16 +145,24 @@ class SimulatedMachine:
         await self._wait_for_last_callbacks()
 
     async def crash_at(self, point: Point, *, count: int, power: bool, within_s: float) -> Collection[int]:
-        crash = PendingCrash(point, count, self._loop.create_future(), power=power)
-        self._kernel.pending_crashes.append(crash)
+        victims, crashed = list[int](), asyncio.Event()
+
+        def crash(kernel: SimulatedKernel) -> None:
+            victims.extend(kernel.running)
+            if power:
+                kernel.lose_power()
+            else:
+                kernel.end_all(silently=False)
+            crashed.set()
+
+        points = tuple(Point) if point is Point.ANY else (point,)
         try:
-            async with asyncio.timeout(within_s):
-                return await crash.killed
-        except TimeoutError:
-            return () if crash.killed.cancelled() else crash.killed.result()
+            with self._kernel.watch(Breakpoint(points, count, crash)), contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(within_s):
+                    await crashed.wait()
         finally:
-            self._kernel.pending_crashes.remove(crash)
             await self._wait_for_last_callbacks()
+        return tuple(victims)
 
     async def restore_power(self) -> None:
         self._kernel.station.powered = True

@@ -6,8 +6,9 @@ is the simulator's time, as opposed to a machine's clock, which may drift.
 """
 
 import asyncio
+import contextlib
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -28,6 +29,9 @@ TERMINATED = -15
 
 HANDING_OVER_NS = 50_000
 """The time that a process needs to hand a job to a background thread."""
+
+SUSPENDED_NS = MS
+"""How long a process stops at a trigger before the fault begins. Its earlier messages arrive in that time."""
 
 Program = Callable[["SimulatedProcess", Sequence[str]], Awaitable[int]]
 """A coroutine function that takes the process and its arguments, and returns the exit status."""
@@ -58,6 +62,8 @@ class SimulatedProcess(Owner):
         self.awaited = False
         self.suppress: Callable[[bytes], bool] | None = None
         """A filter that returns True for each output line that `report` must not print."""
+        self.trace_steps: Callable[[], object] = lambda: None
+        """Makes the program announce its triggers to the kernel from now on."""
         self.name = name
         self._on_line = tuple(on_line)
         self.returncode: int | None = None
@@ -202,7 +208,7 @@ class SimulatedProcess(Owner):
         if self.dead:
             raise ProcessExited
         if call == "write":
-            if self.kernel.pending_crashes:
+            if self.kernel.breakpoints:
                 self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
@@ -213,35 +219,29 @@ class SimulatedProcess(Owner):
             self.reach(Point.FLUSH)
 
     def about_to_send(self, *, to_client: bool) -> None:
-        if self.kernel.pending_crashes or self.dead:
+        if self.kernel.breakpoints or self.dead:
             self.reach(Point.REPLY if to_client else Point.SEND)
+
+    def suspend(self, then: Callable[[], None]) -> None:
+        """Keep the process busy for just over SUSPENDED_NS, and make `then` its next callback."""
+        self.spent_ns += SUSPENDED_NS + 1
+        self.waiting.appendleft([self._scheduler.now_ns, then, (), None, self])
 
     def reach(self, point: Point) -> None:
         """Record that a crash point was reached. Raises ProcessExited if the process crashes there."""
-        if self.kernel.pending_crashes:
+        if self.kernel.breakpoints:
             self.kernel.reached(point)
         if self.dead:
             raise ProcessExited
 
 
 @dataclass(eq=False)
-class PendingCrash:
-    """A crash that is due when a machine's processes reach `point` for the `count`th time.
+class Breakpoint:
+    """Calls `action` when processes reach one of `points` (crash points or triggers) for the `count`th time."""
 
-    The future `killed` then receives the ids of the killed processes.
-    """
-
-    point: Point
+    points: Collection[str]
     count: int
-    killed: "asyncio.Future[tuple[int, ...]]"
-    power: bool
-
-    def is_due(self, point: Point) -> bool:
-        """Record that a process has reached `point`, and return whether the crash is due."""
-        if self.point not in (point, Point.ANY) or self.killed.done():
-            return False
-        self.count -= 1
-        return not self.count
+    action: Callable[["SimulatedKernel"], None]
 
 
 class SimulatedKernel:
@@ -261,7 +261,8 @@ class SimulatedKernel:
         self.clock = MachineClock()
         self.markers: set[str] = set()
         self.running: dict[int, SimulatedProcess] = {}
-        self.pending_crashes: list[PendingCrash] = []
+        self.breakpoints: list[Breakpoint] = []
+        self.traces_steps = False
         self.last_exit_ns = 0
         self.stalls = StallTimes(lambda: self.loop.scheduler.now_ns)
         self.mean_flush_ns = streams.choice(f"disk speed {name}", (MS // 2, 1 * MS, 2 * MS, 4 * MS))
@@ -311,17 +312,31 @@ class SimulatedKernel:
         for process in self.running.values():
             self.loop.scheduler.run_as(process, process.catch_up)
 
-    def reached(self, point: Point) -> None:
-        """Record that a process has reached `point`, and crash the machine if a `PendingCrash` is due."""
-        for crash in self.pending_crashes:
-            if crash.is_due(point):
-                victims = tuple(self.running)
-                if crash.power:
-                    self.lose_power()
-                else:
-                    self.end_all(silently=False)
-                crash.killed.set_result(victims)
-                return
+    @contextlib.contextmanager
+    def watch(self, breakpoint_: Breakpoint) -> Iterator[None]:
+        """Set a breakpoint for the duration of the block."""
+        self.breakpoints.append(breakpoint_)
+        try:
+            yield
+        finally:
+            self.breakpoints.remove(breakpoint_)
+
+    def reached(self, point: str) -> bool:
+        """Record that a process has reached `point`. If a breakpoint is due, call its action and return True."""
+        for each in self.breakpoints:
+            if point in each.points:
+                each.count -= 1
+                if not each.count:
+                    each.action(self)
+                    return True
+        return False
+
+    def trace_steps(self) -> None:
+        """Make all present and future processes announce their triggers, which slows down the simulation."""
+        if not self.traces_steps:
+            self.traces_steps = True
+            for process in self.running.values():
+                process.trace_steps()
 
     def log(self, name: str, line: str) -> None:
         path = self._logs / f"{name}.err"

@@ -9,13 +9,14 @@ import struct
 import zlib
 from argparse import ArgumentParser
 from collections.abc import Callable, Sequence
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import Ranges
 from nodes.backends.sim.process import SimulatedProcess
+from nodes.backends.sim.store_steps import StepTracer
 from nodes.reference.log import FRAME, HEAD, Range
 from nodes.reference.wal import BASE, CUT, HEADER, VALUE
 from nodes.source_code import OWN_CODE, load
@@ -26,8 +27,14 @@ async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     code = process.env.get("PYTHONPATH", OWN_CODE)
     settings, directory = _parse(code, tuple(argv))
     _watch_log(process)
-    status: int = await load(code, "server").run_node(settings, directory, process)
+    status: int = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))
     return status
+
+
+def _attach(process: SimulatedProcess, server: object) -> None:
+    process.trace_steps = partial(StepTracer, process, server)
+    if process.kernel.traces_steps:
+        process.trace_steps()
 
 
 def _watch_log(process: SimulatedProcess) -> None:

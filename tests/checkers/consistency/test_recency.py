@@ -67,6 +67,28 @@ def test_a_write_that_a_failover_may_lose_is_not_required_until_it_is_back(mode,
     assert run_checker(script).verdict is verdict
 
 
+@pytest.mark.parametrize(
+    ("gives_up", "gave_up_on", "epoch", "verdict"),
+    [
+        (True, "n1", 2, Verdict.PASSED),
+        (True, "n1", 3, Verdict.PASSED),
+        (True, "n1", 4, Verdict.FAILED),
+        (True, None, 2, Verdict.FAILED),
+        (False, "n1", 2, Verdict.FAILED),
+    ],
+)
+def test_an_election_that_gives_up_on_the_primary_may_hide_its_writes(gives_up, gave_up_on, epoch, verdict):
+    script = Script(Mode.SEMI_SYNC_MEMORY, gives_up=gives_up)
+    script.bootstrap("n1")
+    script.append(1, at=10, entry=(1, 1))
+    script.elected("n2", 2, at=20, log=(0, 0), heard=("n2", "n3"), gave_up_on=gave_up_on)
+    script.elected("n2", 3, at=30, log=(2, 1), heard=("n2", "n3"))
+    script.elected("n1", 4, at=40, log=(1, 1), heard=("n1", "n3"))
+    script.op("get", "list-0", at=50, value=[], node="n2", epoch=epoch)
+    script.final("n1", {"list-0": [1]})
+    assert run_checker(script).verdict is verdict
+
+
 def test_without_leases_nothing_is_guaranteed():
     result = run_checker(explanation(1, at=13, failover=Failover.MANUAL))
     assert result.verdict is Verdict.PASSED

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.cli import batches, command_line
-from harness.history.record import run_directory
+from harness.history.record import batch_result, run_directory
 from harness.run import signals
 from harness.scenario import scenario_file
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
@@ -65,6 +65,30 @@ def test_fuzz_exits_with_the_code_of_its_verdict(
     assert (found, result["verdict"], result["verdicts"], result["first"]) == (code, verdict, {verdict: 3}, 7)
     assert Path(result["directory"]) == Path("runs/latest").resolve()
     assert json.loads(Path("runs/latest/batch.json").read_text()) == result
+
+
+@pytest.mark.parametrize(("fields", "runs"), [(LOST, 1), ({}, 5), (INCONCLUSIVE, 5), (ERRORED, 5)])
+def test_fail_fast_stops_only_at_a_violation_even_after_a_resume(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], runs: int
+) -> None:
+    monkeypatch.setattr(run_directory, "in_progress", lambda directory: False)  # this process keeps the lock
+    line = ("fuzz", "--seeds=5", "--jobs=1", "--json", "--resume=batch")
+    for options, expected in ((["--fail-fast"], runs), (["--fail-fast"], runs), ([], 5)):
+        answer(monkeypatch, fields)
+        result = json.loads(acked(*line, *options)[1])
+        assert result["runs"] == expected
+        assert [bool(each["shortest"]) for each in result["findings"]] == [True] * (fields is LOST)
+
+
+def test_fail_fast_reports_the_remaining_test_cases_as_not_run(acked: Acked) -> None:
+    line = "verify --backend sim --scenario primary-isolated --expect-no-loss --jobs 1 --fail-fast --json"
+    code, out, _ = acked(*line.split())
+    first, *rest = (each["state"] for each in json.loads(out)["test_cases"])
+    assert (code, first, set(rest)) == (
+        1,
+        batch_result.TestCaseState.FAILING,
+        {batch_result.TestCaseState.NOT_RUN},
+    )
 
 
 def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(

@@ -17,7 +17,7 @@ from harness.randomness import Draws
 from harness.run import lifecycle
 from harness.scenario import scenario_file
 from harness.scenario.assembly import in_fuzzing
-from harness.scenario.generated import fault_steps, target
+from harness.scenario.generated import fault_plans, fault_steps, target
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Condition, Scenario
 from harness.verdict import Verdict
@@ -48,9 +48,11 @@ def successions() -> list[Scenario]:
 
 def test_every_option_of_every_generated_fault_is_varied() -> None:
     fixed = set()
+    steps = [step for seed in range(200) for step in scenario(seed, FuzzTarget()).faults]
     for kind, spec in in_fuzzing().items():
         plugins.load(Fault, kind)(survey := OptionSurvey())
         options = [spec.injection(Draws(seed), 3).options for seed in range(200)]
+        options += [step.options for step in steps if step.fault == kind]
         for name, field in survey.fields.items():
             values = {each[name] for each in options if name in each}
             if len(values | ({False} if field.default is False else set())) < 2:
@@ -77,7 +79,8 @@ def test_some_scenarios_keep_their_clients() -> None:
     assert 25 < sum(scenario(seed, FuzzTarget()).keep_clients for seed in range(100)) < 55
 
 
-def test_some_plans_are_chains_and_these_wait_for_every_condition() -> None:
+def test_some_plans_are_chains_and_these_wait_for_every_condition(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fault_plans, "TRIGGERED", 0.0)
     plans = [each.faults for each in draw_chains(FuzzTarget())]
     assert 30 < len(plans) < 80
     assert {step.when or step.until for plan in plans for step in plan} == {None, *Condition} - {

@@ -12,6 +12,7 @@ from harness.scenario.generated import fault_plans, fault_steps
 from harness.scenario.generated import scenarios as generated_scenarios
 from harness.scenario.scenario import FaultStep, Scenario
 from nodes.reference.settings import MS, NodeSettings
+from nodes.reference.triggers import TRIGGERS
 from tests.support.effort import size
 
 SEEDS = range(size(100, 400))
@@ -19,7 +20,8 @@ SEEDS = range(size(100, 400))
 
 @pytest.fixture
 def timed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Draw no chains, whose steps follow events and not times, and no added overlaps."""
+    """Draw no chains, whose steps follow events and not times, and no added steps."""
+    monkeypatch.setattr(fault_plans.Planner, "enrich", lambda self, plan: plan)
     monkeypatch.setattr(fault_plans, "OVERLAPPED", 0.0)
     monkeypatch.setattr(fault_plans, "CHAINED", 0.0)
 
@@ -60,19 +62,28 @@ def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
     scenarios = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
     assert {scenario.mode for scenario in scenarios} == set(Mode)
     kinds = {step.fault for scenario in scenarios for step in scenario.faults}
-    assert kinds == set(fault_steps.usual()), "each kind comes up, and none that contracts do not speak of"
+    assert kinds == {*fault_steps.usual(), "bit-rot"}
     without_kills = [s for s in scenarios if "kill" not in {step.fault for step in s.faults}]
     assert len(without_kills) > 0.3 * len(SEEDS), "each seed leaves some kinds out"
 
 
-def test_some_crashes_target_steps_of_an_acknowledgement():
+def test_every_crash_point_and_every_trigger_is_generated():
     points = {
         step.options["at"]
         for seed in range(1000)
         for step in generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()).faults
         if "at" in step.options
     }
-    assert points == {"write", "flush", "flushed", "send", "reply", "any"}
+    assert points == {"write", "flush", "flushed", "send", "reply", "any", *TRIGGERS}
+
+
+def test_rare_situations_are_common_in_simulated_plans():
+    generated = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
+    assert sum(any(step.fault == "switchover" for step in each.faults) for each in generated) > len(SEEDS) / 5
+    triggered = {
+        step.fault for each in generated for step in each.faults if step.options.get("at") in TRIGGERS
+    }
+    assert triggered == {"kill", "power-cut", "pause", "partition", "clog"}
 
 
 def timeouts_s(**settings):
@@ -210,7 +221,7 @@ def test_the_timeouts_are_those_of_the_store():
 
 
 def test_some_clog_faults_have_the_swizzle_option():
-    clogs = [step for step in steps() if step.fault == "clog"]
+    clogs = [step for step in steps() if step.fault == "clog" and "at" not in step.options]
     swizzled = [step for step in clogs if "swizzle_ms" in step.options]
     assert 0.2 < len(swizzled) / len(clogs) < 0.8
 

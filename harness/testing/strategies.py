@@ -1,0 +1,73 @@
+"""The Hypothesis strategy `fault_plans`, which generates values for `acked.run(faults=...)`."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from hypothesis import strategies as st
+from hypothesis.errors import InvalidArgument
+
+from harness.randomness import Draws
+from harness.scenario import scenario_file
+from harness.scenario.assembly import in_fuzzing
+from harness.scenario.generated import fault_steps
+from harness.scenario.generated.scenarios import NODES
+from harness.scenario.generated.target import one_of
+from harness.scenario.scenario import NOTHING, FaultStep
+from harness.testing.runs import FaultPlan
+
+_TICKS = 100
+"""All times in a plan are multiples of the time limit divided by this number."""
+_FIRST_TICK, _LAST_TICK = 10, 80
+"""Faults begin in this range, so that the clients work both before and after them."""
+
+
+def fault_plans(*faults: str, max_steps: int = 5, time_limit_s: float = 5.0) -> st.SearchStrategy[FaultPlan]:
+    """Return a strategy for plans of 1 to `max_steps` faults, for any system and backend.
+
+    `faults` are the names of the faults to choose from. The default is those that `acked fuzz` uses for every
+    system. A run leaves out the steps that its backend does not support. `time_limit_s` is the length of the run
+    in seconds. Plans shrink toward fewer, earlier and shorter faults.
+
+    Raises UsageError for an unknown fault, and InvalidArgument for a number that is out of range.
+    """
+    if max_steps < 1 or time_limit_s < 1:
+        raise InvalidArgument("max_steps and time_limit_s must be at least 1.")
+    kinds = [one_of(name, in_fuzzing(), "the fault") for name in faults]
+    kinds = kinds or [kind for kind in fault_steps.usual() if not in_fuzzing()[kind].operated]
+
+    def build_plan(steps: list[dict[str, Any]]) -> FaultPlan:
+        plan = FaultPlan(sorted(steps, key=lambda step: step["at_s"]))
+        plan.fields = {"time_limit_s": time_limit_s, "generated": True}
+        return plan
+
+    return st.lists(_steps(kinds, time_limit_s / _TICKS), min_size=1, max_size=max_steps).map(build_plan)
+
+
+@st.composite
+def _steps(draw: st.DrawFn, kinds: Sequence[str], tick_s: float) -> dict[str, Any]:
+    kind = draw(st.sampled_from(kinds))
+    injection = in_fuzzing()[kind].injection(_ShrinkableDraws(draw), NODES)
+    step = FaultStep(
+        fault=kind,
+        otherwise=NOTHING,
+        target=injection.target,
+        options=injection.options,
+        at_s=round(tick_s * draw(st.integers(_FIRST_TICK, _LAST_TICK)), 3),
+        for_s=injection.for_s or round(tick_s * draw(st.sampled_from((1, 5, 15, 30, 60))), 3),
+    )
+    return scenario_file.entry(step)
+
+
+class _ShrinkableDraws(Draws):
+    """Lets Hypothesis make the choices of a fault's generator, so that it can shrink the target and options."""
+
+    def __init__(self, draw: st.DrawFn) -> None:
+        super().__init__(0)
+        self._draw = draw
+
+    def below(self, bound: int) -> int:
+        return self._draw(st.integers(0, bound - 1))
+
+    def bits(self) -> int:
+        # Hypothesis prefers small values from a wide range, which would distort the probabilities.
+        return self.below(16) << 60

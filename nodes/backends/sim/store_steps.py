@@ -1,0 +1,115 @@
+"""Makes a simulated node of the reference store stop at the triggers that `nodes.reference.triggers` lists.
+
+A Python function cannot be suspended halfway, so the server's callback always runs to its end. Instead, the I/O
+that follows a trigger is queued, and is performed in its original order before the process does anything else.
+The node's state machine does no I/O itself, so this looks exactly like a process that stopped at the trigger.
+"""
+
+import json
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from nodes.backends.sim.process import SimulatedProcess
+from nodes.reference import effects as fx
+from nodes.reference.messages import Message
+from nodes.reference.triggers import step_of
+
+Action = Callable[[], None]
+OnError = Callable[[Exception], None]
+
+
+class StepTracer:
+    """Wraps the methods through which `server`, a `Server` from any copy of the store, performs its steps."""
+
+    def __init__(self, process: SimulatedProcess, server: Any) -> None:
+        self._process, self._server = process, server
+        self._queue: deque[tuple[Action, OnError]] = deque()
+        self._suspended = False
+        self._unsent: list[fx.Send] = []
+        self._unfinished: list[str] = []
+        """The received messages and role changes whose effects have not been performed yet."""
+        self._send = server.links.send
+        server.links.send = lambda *arguments: self._unsent.append(fx.Send(*arguments))
+        server.links.flush = partial(self._flush, server.links.flush)
+        server.peer_message = partial(self._receive, server.peer_message)
+        server._node.change_role = partial(self._change_role, server._node.change_role)
+        server._disk.carry_out = partial(self._use_disk, server._disk.carry_out)
+        server._report = partial(self._report, server._report)
+        server._answer = partial(self._answer, server._answer)
+        server._drain = partial(self._drain, server._drain)
+
+    def _receive(self, handle: Callable[..., None], peer: str, message: Message, blob: bytes, _: int) -> None:
+        def deliver() -> None:
+            handle(peer, message, blob, self._process.now_ns())
+            self._unfinished.append(step_of(message))
+
+        self._reach("before", [step_of(message)])
+        self._perform(deliver, lambda _: self._server.links._links[peer].close())
+
+    def _change_role(self, handle: Callable[..., None], change: object, now: int) -> None:
+        if change is not None:
+            self._reach("before", [step_of(change)])
+            self._unfinished.append(step_of(change))
+        handle(change, now)
+
+    def _drain(self, drain: Action) -> None:
+        running = not self._server._stopped
+        drain()
+        finished, self._unfinished = self._unfinished, []
+        self._reach("after", finished)
+        if running and self._server._stopped:
+            self._step([fx.Stop()], lambda: None)
+
+    def _use_disk(self, carry_out: Callable[..., None], effect: fx.Effect) -> None:
+        self._step([effect], partial(carry_out, effect))
+
+    def _report(self, report: Callable[..., None], lines: list[bytes]) -> None:
+        self._step([fx.Report(json.loads(line)) for line in lines], partial(report, lines.copy()))
+        lines.clear()
+
+    def _flush(self, flush: Action) -> None:
+        def send(effect: fx.Send) -> None:
+            self._send(effect.to, effect.message, effect.blob)
+            flush()
+
+        unsent, self._unsent = self._unsent, []
+        for effect in unsent:
+            self._step([effect], partial(send, effect))
+
+    def _answer(self, answer: Callable[..., None], replies: list[fx.SendReply]) -> None:
+        self._step(replies, partial(answer, replies))
+
+    def _step(self, effects: Sequence[fx.Effect], action: Action) -> None:
+        steps = [step_of(effect) for effect in effects]
+        self._reach("before", steps)
+        self._perform(action, self._server._fail)
+        self._reach("after", steps)
+
+    def _reach(self, side: str, steps: Sequence[str]) -> None:
+        if self._process.kernel.breakpoints:
+            for step in steps:
+                self._perform(partial(self._stop_if_due, f"{side}-{step}"), self._server._fail)
+
+    def _stop_if_due(self, trigger: str) -> None:
+        if self._process.kernel.reached(trigger):
+            self._suspended = True
+            self._process.suspend(self._resume)
+
+    def _perform(self, action: Action, on_error: OnError) -> None:
+        """Perform or queue an action. For a queued action, `on_error` replaces the server's exception handler."""
+        if self._suspended:
+            self._queue.append((action, on_error))
+        else:
+            action()
+
+    def _resume(self) -> None:
+        self._suspended = False
+        while self._queue and not self._suspended:
+            action, on_error = self._queue.popleft()
+            try:
+                action()
+            except Exception as error:
+                self._queue.clear()
+                on_error(error)

@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from harness.api import Elected, NodeEvent, Started
 from harness.history.record.recording import Recording
@@ -97,6 +98,12 @@ def test_messages_can_be_delayed_until_the_next_election(tmp_path: Path) -> None
     elected = next(each for each in events if isinstance(each, Elected))
     assert elected.at_ns < (result.injections[0].healing_ns or 0) < elected.at_ns + 300e6
     assert result.verdict is Verdict.PASSED
+
+
+def test_the_example_of_the_documentation_passes(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[2] / "docs/reference/faults.md").read_text().partition("## Triggers")[2]
+    steps = yaml.safe_load(page.split("```")[1].removeprefix("yaml"))["faults"]
+    assert simulate(tmp_path, *steps)[0].verdict is Verdict.PASSED
 
 
 def test_a_missed_trigger_does_not_hide_a_failure_to_recover(tmp_path: Path) -> None:

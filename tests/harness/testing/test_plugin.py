@@ -210,9 +210,19 @@ def test_a_test_that_cannot_run_says_why(suite: Path, name: str, message: str) -
 @pytest.mark.needs("machines")
 def test_the_examples_of_the_documentation_pass_on_real_processes(tmp_path: Path) -> None:
     code = "\n".join(re.findall(r"```python\n(.*?)```", DOCS.read_text(), re.DOTALL))
-    done = run_suite(tmp_path, code, "-k", "not semi_sync", "--acked-seed=5", "--acked-results=kept")
-    assert "2 passed, 1 deselected in" in done.stdout, done.stdout
+    done = run_suite(
+        tmp_path, code, "-k", "not semi_sync and not generated", "--acked-seed=5", "--acked-results=kept"
+    )
+    assert "2 passed, 2 deselected in" in done.stdout, done.stdout
     assert len(list(tmp_path.glob("kept/*-s5"))) == 2
+
+
+def test_the_hypothesis_example_of_the_documentation_passes(tmp_path: Path) -> None:
+    (code,) = re.findall(r"```python\n(from hypothesis.*?)```", DOCS.read_text(), re.DOTALL)
+    done = run_suite(
+        tmp_path, code.replace("@settings(", "@settings(derandomize=True, "), "--acked-backend=sim"
+    )
+    assert "1 passed in" in done.stdout, done.stdout
 
 
 @pytest.mark.needs("machines")

@@ -137,6 +137,7 @@ from harness.api.planning import (
     Where,
     variants_for,
 )
+from harness.api.protocol import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
 from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,

@@ -24,6 +24,7 @@ from harness.api.injection import Effect
 from harness.api.machine import DISK_MB, Cluster, Machine
 from harness.api.options import Options
 from harness.api.planning import Bug, CustomFaultScenario, KnownBadConfiguration, Setup, SetupConstraints
+from harness.api.protocol import ProtocolSimulator
 from harness.errors import NodeError, OperationFailed, SettingError, UsageError
 from harness.plugins import Plugin
 from harness.randomness import Draws
@@ -404,6 +405,11 @@ class System(Plugin):
     def draw_setup(draws: Draws, wanted: SetupConstraints) -> Setup:
         """Generate a fuzzing scenario's settings and workload. Without this method, only the faults vary."""
         raise NotImplementedError
+
+    @staticmethod
+    def protocol_simulator() -> ProtocolSimulator | None:
+        """Return a simulator of the system's protocol, if it has one, for `acked verify` and `acked fuzz`."""
+        return None
 
 
 class ConfigurableSystem(System):

@@ -24,6 +24,7 @@ from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.batch.workers import LocalWorkers, Workers
 from harness.errors import AckedError, DamagedError, HarnessError
 from harness.history import json_lines
+from harness.history.record.batch_result import SCHEDULE_SUFFIX
 from harness.history.record.recording import Recording
 from harness.history.record.result import RunResult
 from harness.history.record.run_directory import RESULTS_FILE, TEST_CASES
@@ -112,7 +113,11 @@ class Attempts:
     ) -> tuple[SimulationReply, bool]:
         keep, twice = planned.recording is RecordingPolicy.KEEP, planned.recording is RecordingPolicy.COMPARE
         request = SimulationRequest(scenario=planned.scenario, limit_s=limit_s, twice=twice, with_files=keep)
-        reply, hung = await self._simulate(request, left_s)
+        reply, hung = await self._simulate(replace(request, protocol=planned.protocol), left_s)
+        if planned.protocol:
+            if reply.schedule:
+                _save(reply.schedule, directory.with_name(directory.name + SCHEDULE_SUFFIX))
+            return reply, hung
         failed = reply.summary.verdict in (Verdict.FAILED, Verdict.ERROR)
         if keep or (failed and planned.purpose is not Purpose.AUXILIARY):
             _save_scenario(planned.scenario, scenario_file_of(directory))
@@ -169,6 +174,7 @@ def entry_of(planned: PlannedRun, summary: RunSummary, directory: Path, seconds:
         started=datetime.now(UTC) - timedelta(seconds=seconds),
         seconds=round(seconds, 3),
         generated=planned.purpose is Purpose.FUZZING,
+        protocol=planned.protocol is not None,
         summary=replace(
             summary,
             name=planned.name,
@@ -211,9 +217,13 @@ def _hung(limit_s: float) -> str:
 
 
 def _save_scenario(scenario: Scenario, path: Path) -> None:
+    _save(scenario_file.dump(scenario).encode(), path)
+
+
+def _save(data: bytes, path: Path) -> None:
     with files.explain_write_errors(path):
         files.claim(path.parent).mkdir(exist_ok=True)
-    files.write(path, scenario_file.dump(scenario).encode())
+    files.write(path, data)
 
 
 def _unpack(reply: SimulationReply, directory: Path) -> None:

@@ -31,6 +31,7 @@ from harness.batch.records import (
 )
 from harness.files import Manifest
 from harness.history.record.batch_result import (
+    SCHEDULE_SUFFIX,
     BatchFinding,
     BatchResult,
     Counterexample,
@@ -150,6 +151,7 @@ def describe_finding(
         seeds=tuple(sorted({run.summary.seed for run, _ in found})[:MOST_SEEDS]),
         example=example.summary,
         shortest=shortest,
+        schedule=f"{TEST_CASES}/{example.summary.name}{SCHEDULE_SUFFIX}" if example.protocol else None,
     )
 
 

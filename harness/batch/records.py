@@ -57,6 +57,8 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """True if the run was stopped at its time limit."""
     generated: bool = False
     """True if the fuzzer generated the scenario."""
+    protocol: bool = False
+    """True if the run was a search by the system's protocol simulator."""
     expects_violation: bool = False
     """True if the system has a planted bug. The run's violations are then not reported as findings."""
     known_bad_for: str = ""

@@ -17,15 +17,19 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.checker import ExplanationStep
+from harness.api.protocol import ProtocolSearch
 from harness.batch import coverage
 from harness.errors import HarnessError
 from harness.files import Scratch, in_memory
 from harness.history.record import node_events, run_directory
+from harness.history.record.batch_result import PROTOCOL
 from harness.history.record.recording import Recording
-from harness.history.record.result import RunResult
+from harness.history.record.result import RootCause, RunResult
 from harness.history.record.summary import RunSummary, summarize
 from harness.masking import Mask
 from harness.run import lifecycle
+from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 
@@ -40,6 +44,7 @@ class SimulationRequest(Struct, frozen=True, kw_only=True):
     limit_s: float
     twice: bool = False
     with_files: bool = False
+    protocol: ProtocolSearch | None = None
 
 
 class SimulationReply(Struct, frozen=True, kw_only=True):
@@ -49,6 +54,8 @@ class SimulationReply(Struct, frozen=True, kw_only=True):
     features: tuple[str, ...] = ()
     digest: str = ""
     files: Mapping[str, bytes] = {}
+    schedule: bytes = b""
+    """The content of the file that replays a violation in the protocol simulator."""
 
 
 def simulate(request: SimulationRequest) -> SimulationReply:
@@ -56,6 +63,8 @@ def simulate(request: SimulationRequest) -> SimulationReply:
     with _deferred_gc(), Scratch(in_memory()) as scratch:
         directory = scratch / "run"
         try:
+            if request.protocol:
+                return _search_protocol(request.scenario, request.protocol)
             reply = _simulate(request.scenario, directory)
             if request.twice:
                 shutil.rmtree(directory)
@@ -135,6 +144,36 @@ def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
     recording = Recording(directory, scenario)
     summary = summarize(lifecycle.perform(recording), directory=None)
     return SimulationReply(summary=summary, features=features_of(recording), digest=digest(directory))
+
+
+def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationReply:
+    if (simulator := assembly.protocol_simulator(search.system)) is None:
+        raise HarnessError(f"{search.system} has no protocol simulator")
+    outcome = simulator.search(search)
+    summary = replace(
+        summarize(unchecked_result(scenario), directory=None),
+        system=search.system,
+        verdict=Verdict.PASSED if outcome.acknowledged else Verdict.INCONCLUSIVE,
+        headline="no invariant was violated" if outcome.acknowledged else "no write was acknowledged",
+        acknowledged=outcome.acknowledged,
+        failovers=outcome.elections,
+    )
+    if (found := outcome.violation) is None:
+        return SimulationReply(summary=summary, features=outcome.reached)
+    cause = RootCause(
+        verdict=Verdict.FAILED,
+        checker=PROTOCOL,
+        clause=found.invariant,
+        key=f"{PROTOCOL}/{found.invariant}",
+        title=found.title,
+        sentence=found.steps[-1][1],
+        steps=tuple(ExplanationStep(*step) for step in found.steps),
+    )
+    replay = replace(search, schedules=1, shrink=False, replay=found.schedule)
+    return SimulationReply(
+        summary=replace(summary, verdict=Verdict.FAILED, headline=found.title, causes=(cause,)),
+        schedule=msgspec.json.format(msgspec.json.encode(replay)) + b"\n",
+    )
 
 
 @contextlib.contextmanager

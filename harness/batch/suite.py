@@ -16,6 +16,7 @@ from typing import Generic, Protocol, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.api.protocol import ProtocolSearch
 from harness.batch import conclusion
 from harness.batch.records import Batch, BatchRecord, JournalEntry, by_test_case
 from harness.errors import UsageError
@@ -55,6 +56,8 @@ class PlannedRun(Struct, frozen=True, kw_only=True):
     """The name of the run and of its directory. After a resume, the same name must denote the same scenario."""
     test_case: str
     scenario: Scenario
+    protocol: ProtocolSearch | None = None
+    """If set, the system's protocol simulator performs this search, and `scenario` only labels the result."""
     purpose: Purpose = Purpose.TEST
     recording: RecordingPolicy = RecordingPolicy.KEEP
     subject: str | None = ""

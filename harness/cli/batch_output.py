@@ -13,6 +13,7 @@ from harness.cli import steps
 from harness.cli.display import Colored, Display, short_path
 from harness.errors import AckedError
 from harness.history.record.batch_result import (
+    PROTOCOL,
     BatchFinding,
     BatchResult,
     Counterexample,
@@ -69,7 +70,7 @@ def show(
     display.say("")
     if result.configuration or not any(each.row for each in result.test_cases):
         display.paragraph("", f"{result.headline}.")
-    for line in (*links, steps.report_line(directory)):
+    for line in filter(None, (result.protocol, *links, steps.report_line(directory))):
         display.say(line)
     display.say(Colored(summary_line(result), result.verdict))
 
@@ -139,10 +140,15 @@ def _failures(
     """
     failing = [each for each in result.test_cases if each.state is TestCaseState.FAILING]
     groups = [each for each in overview.needing_attention(result) if each[0].state in UNSUCCESSFUL]
-    if any(each.row for each in result.test_cases):
-        groups = [*([each] for each in failing), *(each for each in groups if each[0] not in failing)]
-    else:
-        for finding in (each for each in result.findings if not _is_known(each, result)):
+    if is_matrix := any(each.row for each in result.test_cases):
+        own_block = ([each] for each in failing if each.name != PROTOCOL)
+        groups = [*own_block, *(each for each in groups if each[0] not in failing)]
+    for finding in result.findings:
+        if finding.schedule:
+            fields = [*_finding(finding), *(("step", line) for line in batch_text.schedule_steps(finding))]
+            repeat = batch_text.rerun_command(directory / finding.schedule)
+            yield Verdict.FAILED, finding.example.name, [*fields, ("repeat", repeat)]
+        elif not (is_matrix or _is_known(finding, result)):
             fields = [*_finding(finding), *_commands(finding.example, finding.shortest, directory, hosts)]
             yield Verdict.FAILED, finding.example.name, fields
     for first, *others in groups:
@@ -285,7 +291,8 @@ def _totals(result: BatchResult) -> Iterator[str]:
         over = f" over {plural(failovers, 'failover')}" if failovers else ""
         permitted = " (all permitted)" if lost and lost == sum(run.permitted or 0 for run in runs) else ""
         yield f"{lost_of(lost, writes)}{over}{permitted * (result.verdict is Verdict.PASSED)}."
-    if any(rows) and (others := [each.name for each in result.test_cases if not each.row]):
+    others = [each.name for each in result.test_cases if not each.row and each.name != PROTOCOL]
+    if any(rows) and others:
         yield f"The tables do not show {plural(len(others), 'other test case')}, such as {others[0]}."
     if runs and all(is_simulator(run.backend) for run in runs):
         yield "All runs used simulated machines. For real processes, use --backend local."

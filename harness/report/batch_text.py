@@ -175,9 +175,14 @@ def describe_occurrences(finding: BatchFinding) -> str:
     return f"In {plural(finding.runs, 'run')} of {finding.system or 'the system'} ({seeds}){lost}"
 
 
+def schedule_steps(finding: BatchFinding) -> list[str]:
+    """Return the steps that lead to a finding of the protocol simulator."""
+    return [line for cause in finding.example.causes for line in overview.explanation(cause)]
+
+
 def rerun_command(path: Path) -> str:
     """Return the command that runs a scenario file, or all those in a directory."""
-    return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix == ".yaml" else "/*.yaml")
+    return f"acked run {shlex.quote(os.path.normpath(path))}" + ("" if path.suffix else "/*.yaml")
 
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
@@ -191,6 +196,8 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
     yield f"{describe_occurrences(finding)}. Test cases: {overview.first_names(finding.test_cases)}."
     if finding.notes:
         yield " ".join(finding.notes)
+    if finding.schedule:
+        yield f"To reproduce: {rerun_command(directory / finding.schedule)}"
     if shortest := finding.shortest:
         yield f"{shrinking(shortest)}. To reproduce: {rerun_command(directory / shortest.file)}"
     if (run := (shortest and shortest.run) or finding.example.directory) and (home / run).is_dir():

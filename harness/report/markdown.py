@@ -96,6 +96,7 @@ def of_batch(result: BatchResult) -> bytes:
             title(result.verdict, result.headline),
             bullets(f"Warning: {each}" for each in batch_text.caveats(result)),
             text(result.about),
+            *([text(result.protocol)] if result.protocol else ()),
             *(block for section in sections for block in _section(section)),
             *collapsed(test_cases.title, table(test_cases.columns, test_cases.rows)),
         )

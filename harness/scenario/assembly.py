@@ -18,6 +18,7 @@ from harness.api.contract import Contract
 from harness.api.fault import Fault, effects_of
 from harness.api.options import is_port
 from harness.api.planning import Column, FuzzSpec
+from harness.api.protocol import ProtocolSimulator
 from harness.api.system import System, SystemConfig, Timeout
 from harness.api.workload import Workload
 from harness.errors import SettingError, UsageError
@@ -78,6 +79,11 @@ def is_exclusive(backend: str) -> bool:
 def can_simulate(system: str) -> bool:
     """Return whether a system runs on simulated machines."""
     return bool(plugins.load(System, system).simulated_program)
+
+
+def protocol_simulator(system: str) -> ProtocolSimulator | None:
+    """Return the simulator of a system's protocol, or None if it has none."""
+    return plugins.load(System, system).protocol_simulator()
 
 
 def has_unsafe_settings(scenario: Scenario) -> bool:

@@ -5,7 +5,9 @@ example scenarios or the user's scenario files, or measure latency so that the m
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -13,7 +15,7 @@ from harness import plugins
 from harness.api.backend import Backend
 from harness.api.contract import Mode
 from harness.api.system import System
-from harness.batch import conclusion, known_bad
+from harness.batch import conclusion, known_bad, protocol
 from harness.batch.records import Batch, JournalEntry
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.errors import DamagedError, UsageError
@@ -64,6 +66,7 @@ class Verification(ListedRuns[VerifyRun]):
         self._plan, self._changes, columns = plan, changes, matrix.columns(plan)
         self._rejections: list[ScenarioError] = []
         self._not_applicable: dict[str, str] = {}
+        self._settings: dict[Mode, Mapping[str, Any]] = {}
         self._notes: dict[str, None] = {}
         self._timeout_notes: dict[str, None] = {}
         test_cases = [
@@ -90,6 +93,13 @@ class Verification(ListedRuns[VerifyRun]):
                 "; ".join(f"{name} cannot run: {why}" for name, why in self._not_applicable.items())
             )
         super().__init__(runs)
+
+    def protocol_runs(self, *, any_size: bool, shrink: bool) -> list[PlannedRun]:
+        """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""
+        plan, modes = self._plan, tuple(self._settings)
+        nodes, settings = None if any_size else plan.nodes, next(iter(self._settings.values()), {})
+        runs = protocol.searches(plan.system, modes, settings, nodes, plan.seed * len(modes), shrink=shrink)
+        return list(islice(runs, len(modes)))
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:
         """Return the next planned run. After all planned runs have ended, return the runs that test the fix."""
@@ -214,6 +224,8 @@ class Verification(ListedRuns[VerifyRun]):
                 # Without the mode's name, all modes that the system lacks share one line of the report.
                 self._not_applicable[mode] = why_not.replace(f"no mode {mode}", "no such mode")
             return
+        if not row.skipped:
+            self._settings[mode] = row.scenario.settings
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
         for column in columns:

@@ -4,14 +4,17 @@ The server is one of Acked's own: the reference store or the file mirror.
 """
 
 import shutil
+from collections.abc import Mapping
 from functools import cache
 from multiprocessing.util import Finalize
 from pathlib import Path
+from typing import Any
 
 from harness.api.planning import Bug, Edit
 from harness.files import Scratch
 from nodes.mirror import bugs
 from nodes.reference.bugs import BUGS
+from nodes.source_code import OWN_CODE
 
 _NODES = Path(__file__).parents[1]
 
@@ -49,6 +52,11 @@ def source_tree(bug: Bug) -> Path:
         except EditError as error:
             raise EditError(f"{bug.name}: {error}") from error
     return directory
+
+
+def store_code(settings: Mapping[str, Any]) -> str:
+    """Return the directory of the reference store's source code, as chosen by the setting `bug` or `code`."""
+    return source_with_bug(settings["bug"]) if settings.get("bug") else str(settings.get("code") or OWN_CODE)
 
 
 @cache

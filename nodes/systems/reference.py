@@ -32,6 +32,7 @@ from harness.api import (
     NodeStatus,
     OperationFailed,
     PortOptions,
+    ProtocolSimulator,
     Reply,
     Restored,
     Role,
@@ -53,7 +54,7 @@ from nodes.reference import bugs
 from nodes.reference.client import Address, RefusedError, StoreClient, UnknownError
 from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
 from nodes.reference.triggers import TRIGGERS
-from nodes.source_code import OWN_CODE, load
+from nodes.source_code import load
 from nodes.systems import own_code, planting
 from nodes.systems.own_code import ConnectionPool
 
@@ -291,6 +292,12 @@ class ReferenceSystem(System):
         except ValueError as error:
             raise SettingError("mode", f"{config.mode} on {len(config.nodes)} nodes: {error}") from error
 
+    @staticmethod
+    def protocol_simulator() -> ProtocolSimulator:
+        from nodes.protocol_sim.search import StoreSimulator
+
+        return StoreSimulator()
+
     def contract(self) -> Contract:
         settings = self._settings
         contract = contract_for(
@@ -415,9 +422,7 @@ class ReferenceSystem(System):
         )
 
     def _code(self) -> str:
-        if bug := self._settings.get("bug"):
-            return planting.source_with_bug(bug)
-        return str(self._settings.get("code") or OWN_CODE)
+        return planting.store_code(self._settings)
 
     async def _status(self, node: str) -> dict[str, Any]:
         try:

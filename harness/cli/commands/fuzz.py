@@ -1,15 +1,18 @@
 """Look for violations in many runs with random faults.
 
 Each seed generates one scenario. By default, Acked simulates the system if possible, and otherwise uses the local
-backend. It shrinks the first violation of each type to a short counterexample.
+backend. It shrinks the first violation of each type to a short counterexample. For the reference store, about half
+of the time goes to the protocol simulator, unless you select faults or real machines.
 """
 
 from typing import Any
 
 import click
 
+from harness.api.contract import Mode
 from harness.api.planning import BUG
-from harness.batch import availability
+from harness.batch import availability, protocol
+from harness.batch.suite import Suite
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
@@ -20,6 +23,8 @@ from harness.scenario.generated.scenarios import NODES
 
 DEFAULT_SEEDS = 1000
 REAL_SEEDS = 20
+PROTOCOL_EVERY = 10
+"""The number of scenarios for each seed of the protocol simulator. Both then get a similar share of the time."""
 
 
 @click.command(help=__doc__)
@@ -58,7 +63,19 @@ def command(*, batch: BatchOptions, seeds: int | None, first: int, **what: Any) 
     bug = f" with the planted bug {fuzz_target.settings[BUG]}" if BUG in fuzz_target.settings else ""
     subject = f"fuzzing {steps.system_title(fuzz_target.system)}{bug}, {fuzz_target.backend} backend"
     modes = tuple(dict.fromkeys(what["modes"]))
+    suite: Suite = Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes)
+    runs = seeds
+    # The protocol simulator has its own faults, so it cannot honor a selection of faults.
+    if (
+        assembly.is_simulator(fuzz_target.backend)
+        and assembly.protocol_simulator(system)
+        and not fuzz_target.faults
+    ):
+        cluster = fuzz_target.modes or tuple(Mode), fuzz_target.settings, fuzz_target.nodes
+        searches = protocol.searches(system, *cluster, first, shrink=batch.shrink is not False)
+        suite = protocol.WithProtocol(suite, searches, every=PROTOCOL_EVERY)
+        runs = seeds and seeds + seeds // PROTOCOL_EVERY
     chosen = SuiteDefaults(
-        "fuzz", first, (fuzz_target, first, modes), runs=seeds, shrink=True, subject=subject
+        "fuzz", first, (fuzz_target, first, modes), runs=runs, shrink=True, subject=subject
     )
-    return batches.execute(Fuzzing(fuzz_target, first=first, limit=seeds, modes=modes), batch, chosen)
+    return batches.execute(suite, batch, chosen)

@@ -2,7 +2,7 @@
 
 A SCENARIO is a file, the directory of a recorded run, or a name from `acked list scenarios` (an example scenario
 or a known issue). A simulated run is exactly reproducible. On real machines the timing varies, so use --times to
-see how often a violation recurs.
+see how often a violation recurs. A file named *.schedule.json replays a finding of the protocol simulator.
 """
 
 import re
@@ -19,12 +19,14 @@ from msgspec.structs import replace
 from harness import files
 from harness.api.system import System
 from harness.api.workload import Workload
+from harness.batch import protocol
 from harness.batch.suite import ListedRuns, PlannedRun
 from harness.cli import batch_options, batches, options, progress, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.cli.display import Display
 from harness.errors import KilledError, PluginError, UsageError
+from harness.history.record.batch_result import SCHEDULE_SUFFIX
 from harness.history.record.recording import Recording
 from harness.history.record.run_directory import SCENARIO_FILE
 from harness.report import run_page
@@ -74,6 +76,12 @@ def command(
     if batch.hosts and not batch.backends:
         batch = batch._replace(backends=(scenario.HOSTS_BACKEND,))
     changes = [*batch.all_changes(), *([] if seed is None else [overrides.of_option("--seed", "seed", seed)])]
+    if any(path.name.endswith(SCHEDULE_SUFFIX) for path in paths):
+        if not len(paths) == repeat == times == 1:
+            raise UsageError("a schedule replays exactly: name only that file, without --repeat or --times")
+        planned = protocol.replay(paths[0], changes)
+        chosen = SuiteDefaults("replay", planned.scenario.seed, planned, runs=1, jobs=1, directory=directory)
+        return batches.execute(protocol.WithProtocol(ListedRuns(()), [planned]), batch, chosen)
     sources = [_source(path, trust=trust) for path in paths]
     limited = batch.budget_s or batch.max_size
     own_rules = batch.allow_skipped or batch.fail_on is not FailOn.INCONCLUSIVE

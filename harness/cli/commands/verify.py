@@ -1,7 +1,8 @@
 """Test each replication mode in each built-in fault scenario, and report lost acknowledged writes.
 
 A test case is one scenario in one mode. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
-compare several backends side by side. The default backend is local, or ssh if you specify hosts.
+compare several backends side by side. The default backend is local, or ssh if you specify hosts. Unless you
+select scenarios or faults, Acked also tests each mode of the reference store in the protocol simulator.
 """
 
 from collections.abc import Sequence
@@ -9,9 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import replace
 
 from harness.api.contract import Mode
+from harness.batch.protocol import WithProtocol
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
@@ -101,6 +104,11 @@ def command(
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error
+    any_size = click.get_current_context().get_parameter_source("nodes") is ParameterSource.DEFAULT
+    selected = names or probe or faults or scenarios
+    searches = [] if selected else suite.protocol_runs(any_size=any_size, shrink=batch.shrink is not False)
     jobs = matrix.usual_jobs(plan, options.cpus())
-    chosen = SuiteDefaults("verify", plan.seed, suite.runs, runs=len(suite.runs), jobs=jobs, outline=outline)
-    return batches.execute(suite, batch, chosen)
+    chosen = SuiteDefaults(
+        "verify", plan.seed, suite.runs, runs=len(suite.runs) + len(searches), jobs=jobs, outline=outline
+    )
+    return batches.execute(WithProtocol(suite, searches), batch, chosen)

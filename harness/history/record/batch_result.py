@@ -16,6 +16,12 @@ from harness.verdict import Verdict
 
 BATCH_FILE = "batch.json"
 
+PROTOCOL = "protocol-simulation"
+"""The name of the test case that contains the runs of a protocol simulator, and of the checker in their causes."""
+
+SCHEDULE_SUFFIX = ".schedule.json"
+"""The suffix of a file that replays a violation in a protocol simulator."""
+
 
 class TestCaseState(enum.StrEnum):
     """The state of a test case in one batch, from the most severe to the least severe."""
@@ -117,6 +123,8 @@ class BatchFinding(Struct, frozen=True, kw_only=True):
     example: RunSummary
     shortest: Counterexample | None
     notes: tuple[str, ...] = ()
+    schedule: str | None = None
+    """For a finding of the protocol simulator: the file that `acked run` replays."""
 
 
 class Section(Struct, frozen=True):
@@ -245,6 +253,8 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     answer: LossesByMode | None = None
     configuration: ConfigAnswer | None = None
     comparison: Comparison | None = None
+    protocol: str = ""
+    """One line on the result of the protocol simulator, if the batch used one."""
     sections: tuple[Section, ...] = ()
     failed_scenarios_directory: str | None = None
     """A directory that contains the failed scenarios as files for `acked run`."""

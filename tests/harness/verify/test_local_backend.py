@@ -55,7 +55,7 @@ def verify(directory: Path, *options: str) -> tuple[int, dict[str, Any]]:
 @pytest.mark.needs("power cuts")
 def test_every_mode_keeps_its_guarantee_and_async_is_shown_to_lose(tmp_path: Path) -> None:
     status, result = verify(tmp_path, *size(SAMPLE, ["--full"]))
-    test_cases = [test_case["example"] for test_case in result["test_cases"]]
+    test_cases = [test_case["example"] for test_case in result["test_cases"] if test_case["example"]]
     unlike = [
         test_case for test_case in test_cases if test_case["verdict"] != "passed" and test_case["applies"]
     ]

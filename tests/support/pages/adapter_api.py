@@ -35,6 +35,7 @@ SPECIAL = {
     "`origin` and `inspect`": "ServerOrigin Inspection",
     "`fault_scenarios` and `known_bad_configurations`": "CustomFaultScenario InjectionSpec KnownBadConfiguration",
     "`draw_setup` and `planted_bugs`": "Setup SetupConstraints Draws derive Bug Edit Where",
+    "`protocol_simulator`": "ProtocolSimulator ProtocolSearch ProtocolOutcome ProtocolViolation",
     "tasks, and values that runs share": "cancel_and_wait sharing",
 }
 """The names that only one optional feature needs."""

@@ -84,8 +84,8 @@ def test_verify_prints_its_plan_before_it_starts_machines(
         assert command_line.main(argv) == ExitCode.USAGE, "one machine is too few"
         return "".join(capsys.readouterr())
 
-    assert all(part in plan() for part in ("18 runs", "Without KVM", "all-lose-power", "flush-fails"))
-    assert "6 runs" in plan("--mode", "quorum")
+    assert all(part in plan() for part in ("21 runs", "Without KVM", "all-lose-power", "flush-fails"))
+    assert "7 runs" in plan("--mode", "quorum")
     assert "3 runs" in plan("--fault", "pause:primary")
     assert "Without KVM" not in plan("--mode", "quorum", "--scenario", "none")
 
@@ -101,7 +101,7 @@ def test_on_emulated_machines_a_configuration_meets_every_failure_and_its_client
 
     def plan(backend: str, *options: str) -> dict[str | None, Scenario]:
         command_line.main(["verify", *(f"--backend={each}" for each in backend.split()), *options])
-        return {run.fault: run.scenario for run in calls[-1][0].runs}
+        return {run.fault: run.scenario for run in calls[-1][0].suite.runs}
 
     assert {each.operation_timeout_s for each in plan("vagrant").values()} == {1, 10}, (
         "the probe waits longer"

@@ -1,0 +1,157 @@
+"""Adds runs of a system's protocol simulator to a batch. Each run is one search, with its own seed and mode.
+
+All these runs form one test case. They record no history, so they are left out of the batch's statistics.
+"""
+
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.api.contract import Mode
+from harness.api.protocol import ProtocolSearch
+from harness.batch import conclusion
+from harness.batch.records import Batch, JournalEntry
+from harness.batch.suite import PlannedRun, RecordingPolicy, Suite
+from harness.errors import UsageError
+from harness.history.record.batch_result import PROTOCOL, BatchResult, Section, TestCaseState
+from harness.scenario import assembly, scenario_file, yaml_document
+from harness.scenario.overrides import Override
+from harness.scenario.scenario import SIMULATOR, Scenario
+from harness.text import plural
+from harness.verdict import merge
+
+SCHEDULES = 100
+"""The number of schedules for each seed. They take about five seconds of CPU time."""
+
+LIMIT_S = 900.0
+"""The time after which a search is stopped as hung."""
+
+
+def searches(
+    system: str,
+    modes: Sequence[Mode],
+    settings: Mapping[str, Any],
+    nodes: int | None,
+    first: int,
+    *,
+    shrink: bool,
+) -> Iterator[PlannedRun]:
+    """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator."""
+    for seed in itertools.count(first) if modes and assembly.protocol_simulator(system) else ():
+        search = ProtocolSearch(system=system, mode=modes[seed % len(modes)], settings=settings, nodes=nodes)
+        yield _plan(replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink))
+
+
+def replay(path: Path, changes: Sequence[Override]) -> PlannedRun:
+    """Return the run for a saved schedule. `changes` can select other code. Raises UsageError."""
+    try:
+        search = msgspec.json.decode(yaml_document.read_text(path), type=ProtocolSearch)
+    except msgspec.DecodeError as error:
+        raise UsageError(f"{path} is not a valid schedule: {error}") from error
+    for change in changes:
+        if change.path[0] != "settings":
+            raise UsageError(f"{change.label}: only the settings of a schedule can be changed")
+    return _plan(replace(search, settings=scenario_file.change(_plan(search).scenario, changes).settings))
+
+
+def _plan(search: ProtocolSearch) -> PlannedRun:
+    name = f"{PROTOCOL}-{search.seed}"
+    scenario = Scenario(name=name, system=search.system, mode=search.mode, settings=search.settings)
+    return PlannedRun(
+        name=name,
+        test_case=PROTOCOL,
+        scenario=replace(scenario, backend=SIMULATOR, seed=search.seed, nodes=search.nodes or scenario.nodes),
+        protocol=search,
+        recording=RecordingPolicy.DISCARD,
+        subject=None,
+        due=False,
+        limit_s=LIMIT_S,
+    )
+
+
+class WithProtocol:
+    """A suite that consists of another `suite` and of protocol `runs`.
+
+    With `every`, one protocol run follows each `every` runs of the suite, until the suite ends. Otherwise all
+    protocol runs are required. They then start after the suite has ended, so that they cannot slow real servers.
+    """
+
+    def __init__(self, suite: Suite, runs: Iterable[PlannedRun], *, every: int | None = None) -> None:
+        self._required = [] if every else list(runs)
+        self.suite, self._runs, self._every = suite, iter(runs if every else self._required), every
+        self.scenarios = suite.scenarios or [each.scenario for each in self._required]
+        self._since_last = self._unfinished = 0
+        self._reached: set[str] = set()
+
+    def next(self, left_s: float, busy: Collection[str]) -> PlannedRun | None:
+        """Return the next run of either kind."""
+        if self._since_last == self._every and (planned := next(self._runs, None)):
+            self._since_last = 0
+        elif planned := self.suite.next(left_s, busy):
+            self._since_last += 1
+            self._unfinished += 1
+        elif not (self._every or self._unfinished):
+            planned = next(self._runs, None)
+        return planned
+
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+        """Accept the result of a run. The journal gets only the states that no earlier run has reached."""
+        if planned.protocol is None:
+            self._unfinished -= 1
+            return self.suite.take(planned, entry)
+        new = tuple(state for state in entry.features if state not in self._reached)
+        self._reached.update(new)
+        return replace(entry, features=new)
+
+    def conclude(self, batch: Batch) -> BatchResult:
+        """Return the suite's result, with the test case, the findings and the coverage of the protocol runs."""
+        runs = tuple(run for run in batch.runs if run.protocol)
+        result = self.suite.conclude(
+            replace(batch, runs=tuple(run for run in batch.runs if not run.protocol))
+        )
+        if not (runs or self._required):
+            return result
+        test_case = conclusion.conclude_test_case(PROTOCOL, runs, group="simulated")
+        if test_case.state is TestCaseState.PASSING and len(runs) < len(self._required):
+            headline = f"only {len(runs)} of {plural(len(self._required), 'seed')} finished"
+            test_case = replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, example=None)
+        line = (
+            f"Protocol simulation: {test_case.state.outcome} ({plural(len(runs), 'seed')}, "
+            f"{plural(sum(run.summary.failovers for run in runs), 'simulated election')}, "
+            f"{plural(sum(run.summary.acknowledged for run in runs), 'write')})."
+        )
+        if passed := test_case.state is TestCaseState.PASSING:
+            test_case = replace(test_case, headline=line, example=None)
+        own = conclusion.conclude_batch(replace(batch, runs=runs), [test_case])
+        if not result.test_cases:
+            return replace(own, protocol=line, confidence={})
+        verdicts = Counter(result.verdicts) + Counter(run.summary.verdict for run in runs)
+        return replace(
+            result,
+            verdict=merge((result.verdict, own.verdict)),
+            headline=result.headline
+            + ("" if passed else f"; protocol simulation: {test_case.state.outcome}"),
+            protocol=line,
+            verdicts=result.verdicts and dict(verdicts),
+            test_cases=(*result.test_cases, test_case),
+            findings=(*result.findings, *own.findings),
+            sections=(*result.sections, *([self._unreached(runs[0].summary.system)] if passed else ())),
+        )
+
+    def _unreached(self, system: str) -> Section:
+        simulator, missing = assembly.protocol_simulator(system), defaultdict(list)
+        assert simulator, "the system's protocol was simulated"
+        for state in simulator.states:
+            if state not in self._reached:
+                step, _, circumstances = state.partition(": ")
+                missing[step].append(circumstances)
+        return Section(
+            "States that the protocol simulation never reached (some are impossible)",
+            tuple(f"{step}: {'; '.join(each)}" for step, each in missing.items()),
+            detail=True,
+        )

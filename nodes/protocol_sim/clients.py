@@ -1,0 +1,104 @@
+"""Sends reads and writes to a simulated cluster, and checks each answer against the logs.
+
+Every write appends a unique number to a list. A write with a session is retried until its outcome is known.
+"""
+
+import itertools
+from bisect import bisect_left
+from functools import partial
+from typing import NamedTuple
+
+from nodes.protocol_sim.cluster import Cluster
+from nodes.protocol_sim.invariants import Json, Place, Violation
+from nodes.reference.settings import MS
+
+KEYS = ("a", "b")
+SESSIONS = 3
+
+
+class Ack(NamedTuple):
+    """An acknowledged write of `element`."""
+
+    at_ns: int
+    place: Place
+    element: int
+    degraded: bool
+
+
+class Clients:
+    """The clients of one cluster. A wrong answer raises Violation from `Cluster.run`."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster, self._invariants = cluster, cluster.invariants
+        self._rng = cluster.streams.stream("clients")
+        self._numbers = itertools.count(1)
+        self._sequence = [0] * SESSIONS
+        self._unanswered: dict[str, Json] = {}
+        self._refused: set[int] = set()
+        self.acks: list[Ack] = []
+
+    def write(self, name: str) -> None:
+        """Send a new write to a node, or retry an earlier one."""
+        rng, number = self._rng, next(self._numbers)
+        body: Json = {"op": "append", "key": rng.choice(KEYS), "element": number}
+        if rng.random() < 0.2:
+            abort = [["cas", "missing", 1, 2]] * (rng.random() < 0.3)
+            body |= {"op": "txn", "ops": [*(["append", key, number] for key in KEYS), *abort]}
+        if rng.random() < 0.1:
+            body["padding"] = "x" * 600  # the entry spans two sectors, so a power cut can tear it
+        if (client := rng.randrange(2 * SESSIONS)) < SESSIONS:
+            if (session := f"c{client}") not in self._unanswered:
+                self._sequence[client] += 1
+                self._unanswered[session] = body | {"session": session, "seq": self._sequence[client]}
+            body = self._unanswered[session]
+        self.send(name, body | {"attempt": number})
+
+    def send(self, name: str, body: Json) -> None:
+        """Send a write that has the fields `key`, `element` and a unique `attempt`."""
+        self._cluster.ask(name, body, partial(self._written, name, body))
+
+    def read(self, name: str) -> None:
+        """Read from a node. A replica may answer if it is within a random bound on its lag."""
+        body = {"op": "get", "key": self._rng.choice(KEYS), "max_lag_ms": self._rng.choice((30, 150, 400))}
+        body["replica"] = self._rng.random() < 0.8
+        self._cluster.ask(name, body, partial(self._read, name, body, self._cluster.now))
+
+    def _written(self, name: str, body: Json, answer: Json) -> None:
+        invariants, element = self._invariants, body["element"]
+        if not answer["ok"] and not answer["sure"]:
+            return
+        if "offset" in answer:
+            place, degraded = (answer["epoch"], answer["offset"]), answer.get("degraded", False)
+            entry = invariants.entries.get(place)
+            applied = entry is not None and element in entry.values.get(body["key"], ())
+            # Some answers are treated as lost, so that writes which succeeded are retried too.
+            if self._rng.random() < 0.7:
+                self._unanswered.pop(body.get("session", ""), None)
+            if answer["ok"] and applied:
+                invariants.acknowledged(name, place, degraded=degraded)
+                self.acks.append(Ack(self._cluster.now, place, element, degraded))
+            elif answer["ok"] or applied:
+                raise Violation("outcome", f"The answer of {name} to a write contradicts entry {place[1]}.")
+        elif answer["ok"]:
+            raise Violation("outcome", f"{name} acknowledged a write without a position in the log.")
+        else:
+            self._refused.add(body["attempt"])
+        if not self._refused.isdisjoint(invariants.logged):
+            raise Violation("outcome", "A write is in a log, although it was reported as certainly failed.")
+
+    def _read(self, name: str, body: Json, asked_ns: int, answer: Json) -> None:
+        if answer["ok"] and "epoch" in answer:
+            self._invariants.check_lease(name, answer["epoch"])
+        if not answer["ok"] or self._invariants.rolled_back:
+            return
+        # The bound is extended by a tenth, because the replica's clock drifts.
+        lag_ns = body["max_lag_ms"] * MS * 11 // 10 if body["replica"] and "lag_ms" in answer else 0
+        if earlier := bisect_left(self.acks, (asked_ns - lag_ns,)):
+            ack = self.acks[earlier - 1]
+            due = self._invariants.entries[ack.place].values.get(body["key"], [])
+            if (answer["value"] or [])[: len(due)] != due:
+                raise Violation(
+                    "stale-read",
+                    f"{name} answered a read from a state before entry {ack.place[1]}, "
+                    f"which was acknowledged {(asked_ns - ack.at_ns) // MS} ms before the read began.",
+                )

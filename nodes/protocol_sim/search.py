@@ -1,0 +1,138 @@
+"""Searches for a schedule that violates an invariant, and shrinks it.
+
+The search counts how many runs reach each state. It often *branches* from a rare state: it repeats the run that
+reached the state, which is exact because runs are deterministic, and injects new faults at that very step.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import compress, count, islice, product
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.api import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, ProtocolViolation
+from harness.randomness import Draws
+from nodes.protocol_sim.execution import Execution, State, Visit
+from nodes.protocol_sim.invariants import TITLES
+from nodes.protocol_sim.schedule import OPTIONAL_SETTINGS, Schedule, branch, generate, kept_settings
+from nodes.reference.triggers import STEPS
+from nodes.systems.planting import store_code
+
+BRANCHING = 0.5
+"""The fraction of runs that branch from a rare state."""
+WARM_UP = 15
+"""The number of runs before the first branch. Until then, the counts do not show which states are rare."""
+LATEST_BRANCH_MS = 6000
+SHRINK_RUNS = 150
+
+
+class StoreSimulator(ProtocolSimulator):
+    """The protocol simulator of the reference store."""
+
+    @property
+    def states(self) -> tuple[str, ...]:
+        """Every step. For a message, every role with and without degraded mode and a pending flush."""
+        flags = product((False, True), repeat=2)
+        return tuple(
+            dict.fromkeys(map(_describe, product(STEPS, ("Primary", "Replica", "Candidate"), flags)))
+        )
+
+    def search(self, request: ProtocolSearch) -> ProtocolOutcome:
+        """Run schedules until one violates an invariant."""
+        code, given = store_code(request.settings), {"mode": request.mode.value, **request.settings}
+        runs: Iterable[Execution]
+        if request.replay is None:
+            runs = islice(explore(request.seed, request.nodes, given, code), request.schedules)
+        else:
+            schedule = msgspec.convert(request.replay, Schedule)
+            runs = [
+                Execution(replace(schedule, settings={**schedule.settings, **kept_settings(given)}), code)
+            ]
+        elections, acknowledged, states, violation = 0, 0, set[State](), None
+        for run in runs:
+            elections += sum(event.get("cause") == "election" for event in run.cluster.events)
+            acknowledged += len(run.clients.acks)
+            states.update(run.states)
+            if run.violation:
+                shortest, invariant = (
+                    shrink(run, given, code) if request.shrink else run,
+                    run.violation.invariant,
+                )
+                violation = ProtocolViolation(
+                    invariant=invariant,
+                    title=TITLES[invariant],
+                    steps=shortest.steps(),
+                    schedule=msgspec.to_builtins(shortest.schedule),
+                )
+                break
+        reached = tuple(sorted(set(map(_describe, states)).intersection(self.states)))
+        return ProtocolOutcome(
+            elections=elections, acknowledged=acknowledged, reached=reached, violation=violation
+        )
+
+
+def _describe(state: State) -> str:
+    step, role, flags = state
+    if not step.startswith("receive-"):
+        return f"{step}: any role"
+    return ", ".join((f"{step}: {role.lower()}", *compress(("degraded", "flush pending"), flags)))
+
+
+def explore(seed: int, nodes: int | None, settings: Mapping[str, Any], code: str) -> Iterator[Execution]:
+    """Yield an endless sequence of finished runs, which depends only on the arguments."""
+    draws = Draws(seed)
+    counts: Counter[State] = Counter()
+    examples: dict[str, dict[State, tuple[Schedule, Visit]]] = {}
+    for number in count():
+        if number >= WARM_UP and examples and draws.chance(BRANCHING):
+            # Choose the step first, so that steps which occur in many states do not crowd out the others.
+            steps = list(examples.values())
+            state = min((draws.choice(list(draws.choice(steps))) for _ in range(3)), key=counts.__getitem__)
+            parent, visit = examples[_group(state)][state]
+            schedule = branch(draws, parent, visit.at_ms, visit.node, state[0])
+        else:
+            schedule = generate(draws, nodes, settings)
+        yield (run := Execution(schedule, code))
+        for state, visit in run.states.items():
+            counts[state] += 1
+            if visit.at_ms <= LATEST_BRANCH_MS and draws.below(counts[state]) == 0:  # reservoir sampling
+                examples.setdefault(_group(state), {})[state] = schedule, visit
+
+
+def _group(state: State) -> str:
+    """Return the step of a state. System calls are grouped regardless of their file, because there are many."""
+    return state[0] if state[0] in STEPS else state[0].split("-")[1]
+
+
+def shrink(run: Execution, given: Mapping[str, Any], code: str) -> Execution:
+    """Return the simplest run found that violates the same invariant and keeps the `given` settings."""
+    assert run.violation, "only a violation can be shrunk"
+    invariant, tried = run.violation.invariant, list[Schedule]()
+    while len(tried) < SHRINK_RUNS:
+        schedule = next((each for each in _simpler(run, given) if each not in tried), None)
+        if schedule is None:
+            break
+        tried.append(schedule)
+        trial = Execution(schedule, code)
+        if trial.violation and trial.violation.invariant == invariant:
+            run = trial
+    return run
+
+
+def _simpler(run: Execution, given: Mapping[str, Any]) -> Iterator[Schedule]:
+    schedule, faults = run.schedule, run.schedule.faults
+    if len(run.injected) < len(faults):
+        yield replace(schedule, faults=tuple(each for each in faults if each in run.injected))
+    size = len(faults)
+    while size:
+        for start in reversed(range(0, len(faults), size)):
+            yield replace(schedule, faults=faults[:start] + faults[start + size :])
+        size //= 2
+    yield replace(schedule, slow_messages=0)
+    yield replace(schedule, slow_flushes=0)
+    for name in OPTIONAL_SETTINGS:
+        # Segments of the default size would make the simulated disks slow.
+        if name in schedule.settings and name not in (*given, "segment_kb"):
+            yield replace(schedule, settings={k: v for k, v in schedule.settings.items() if k != name})

@@ -1,0 +1,101 @@
+"""`fuzz` and `verify` include the protocol simulator in their verdicts and reports, and `run` replays it."""
+
+import json
+import re
+import shlex
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import pytest
+from msgspec.structs import replace
+
+from harness.batch import protocol
+from harness.batch.attempts import Attempts, entry_of
+from harness.batch.records import JournalEntry
+from harness.batch.simulation import unchecked_result
+from harness.batch.suite import PlannedRun
+from harness.cli import command_line
+from harness.history.record.batch_result import PROTOCOL
+from harness.history.record.summary import summarize
+from harness.run import signals
+from harness.verdict import Verdict
+
+Acked = Callable[..., tuple[int, str]]
+VERIFY = ("verify", "--backend=sim", "--mode=quorum")
+FUZZ = ("fuzz", "--seeds=10", "--mode=quorum")
+BUG = "--set=settings.bug=vote-forgotten-by-a-restart"
+
+
+@pytest.fixture
+def acked(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Acked:
+    """Run a command in which every scenario passes at once, so that only the protocol simulator does any work."""
+    real = Attempts.make
+
+    async def make(self: Attempts, planned: PlannedRun, directory: Path, left_s: float) -> JournalEntry:
+        if planned.protocol:
+            return await real(self, planned, directory, left_s)
+        summary = summarize(unchecked_result(planned.scenario), directory=None)
+        return entry_of(planned, replace(summary, verdict=Verdict.PASSED), directory, 0.0)
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(signals, "set_receiver", lambda receiver: None)
+    monkeypatch.setattr(Attempts, "make", make)
+    monkeypatch.setattr(protocol, "SCHEDULES", 4)
+    return lambda *args: (command_line.main(args, command_line.cli), capsys.readouterr().out)
+
+
+def saved(directory: str = "runs/latest") -> dict[str, Any]:
+    return json.loads(Path(directory, "batch.json").read_text())
+
+
+@pytest.mark.parametrize("command", [VERIFY, FUZZ])
+def test_a_violation_fails_the_command_and_the_printed_command_replays_it(
+    acked: Acked, command: tuple[str, ...]
+) -> None:
+    code, out = acked(*command, BUG)
+    (finding,) = saved()["findings"]
+    assert code == 1 and out.splitlines()[-1].startswith("1 failed")
+    failure = ET.parse("runs/latest/junit.xml").find(f".//testcase[@name='{PROTOCOL}']/failure")
+    assert failure is not None
+    for text in (out, failure.text or "", Path("runs/latest/report.html").read_text()):
+        assert finding["title"] in text and "n1 becomes the primary of epoch 101" in text
+    replay = shlex.split(re.findall(r"repeat +acked (.*)", out)[0])
+    assert acked(*replay)[0] == 1
+    assert saved()["findings"][0]["example"]["causes"] == finding["example"]["causes"]
+    assert acked(*replay, "--set=settings.bug=null")[0] == 0
+
+
+@pytest.mark.parametrize("command", [VERIFY, FUZZ])
+def test_a_pass_has_one_line_and_survives_a_resume(acked: Acked, command: tuple[str, ...]) -> None:
+    code, out = acked(*command, "--resume=batch")
+    first, page = saved("batch"), Path("batch/report.html").read_text()
+    assert code == 0 and "simulated election" in first["protocol"]
+    assert [line for line in out.splitlines() if "rotocol" in line] == [first["protocol"]]
+    assert first["protocol"] in page and "receive-append: primary" in page
+    shutil.copytree("batch", "copy")  # this process still holds the lock of the original
+    assert acked(*command, "--resume=copy")[0] == 0
+    assert all(saved("copy")[field] == first[field] for field in ("protocol", "sections"))
+
+
+@pytest.mark.parametrize(
+    "command", [(*VERIFY, "--probe"), (*VERIFY, "--scenario=switchover"), (*FUZZ, "--fault=kill")]
+)
+def test_a_selection_leaves_the_simulator_out(acked: Acked, command: tuple[str, ...]) -> None:
+    acked(*command, BUG)
+    assert not saved()["protocol"] and not saved()["findings"]
+
+
+def test_a_search_without_acknowledged_writes_is_inconclusive(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(protocol, "SCHEDULES", 0)
+    code, out = acked(*VERIFY)
+    assert code == 2 and "no write was acknowledged" in out
+
+
+def test_a_damaged_schedule_is_a_usage_error(acked: Acked) -> None:
+    Path("x.schedule.json").write_text('{"system": 1}')
+    assert "is not a valid schedule" in json.loads(acked("run", "x.schedule.json", "--json")[1])["error"]

@@ -67,7 +67,8 @@ class Downtime:
             return self._ended.get(name, Evidence(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
         if name not in self._emptied and isinstance(machine, Killable):
-            await machine.kill()  # the injection was interrupted, so only some processes may have been killed
+            # The injection was interrupted, so only some of the server's processes may have been killed.
+            await database_pids(world.system, machine, kill=True)
         again = "" if await database_pids(world.system, machine) else " again"
         if not again and self._emptied.get(name):
             # The server was killed, so any remaining process must belong to a command that Acked ran on the node.
@@ -89,15 +90,14 @@ class Downtime:
         return evidence
 
 
-async def ensure_running(world: World, name: str, *, on: str = "") -> Evidence:
-    """Start a node's server unless it is running. `on` is a phrase for the evidence, such as "a blank disk"."""
+async def ensure_running(world: World, name: str) -> Evidence:
+    """Start a node's server unless it is running."""
     if await database_pids(world.system, world.machine(name)):
         return Evidence(what=f"{name} runs", shown=True)
     downtime = Downtime()
     await downtime.begin(world, name)
     downtime.confirm(name)
-    evidence = await downtime.end(world, name)
-    return Evidence(what=f"{evidence.what}, on {on}", shown=evidence.shown) if on else evidence
+    return await downtime.end(world, name)
 
 
 def listing(pids: list[int]) -> str:

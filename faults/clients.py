@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Collection
 
-from faults.base import Downtime, as_capability
+from faults.base import Downtime
 from harness.api import (
     Capability,
     Effect,
@@ -17,6 +17,7 @@ from harness.api import (
     Role,
     System,
     World,
+    database_pids,
     idle,
     status_of,
     together,
@@ -81,7 +82,8 @@ async def _release(world: World, name: str) -> Evidence:
     ):
         downtime = Downtime()
         await downtime.begin(world, name)
-        await as_capability(world.machine(name), Killable).kill()
+        await database_pids(world.system, world.machine(name), kill=True)
+        downtime.confirm(name)
         evidence = await downtime.end(world, name)
         return Evidence(what=f"{stopped} and kept its data unchanged; {evidence.what}", shown=evidence.shown)
     return Evidence(what=f"clients are no longer pinned to {name}", shown=True)

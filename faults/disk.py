@@ -33,6 +33,7 @@ from harness.api import (
     status_of,
     together,
 )
+from harness.api.injection import BLANK_DISK
 from harness.api.planning import MANY, ONE, Column, FuzzSpec, InjectionSpec
 from harness.text import plural
 
@@ -251,7 +252,9 @@ class BrokenDisk(NodeFault):
         self._downtime.confirm(name)
         started = await self._downtime.end(world, name)
         self._repairing.discard(name)
-        what = f"{name}: its file system was checked and mounted again: {output}"
+        what = (
+            f"{name}: its processes were killed, and its file system was checked and mounted again: {output}"
+        )
         return Evidence(what=what, shown=True), started
 
     async def _remove_fault(self, world: World, name: str) -> bool:
@@ -385,15 +388,16 @@ async def restart_or_replace_disk(world: World, name: str) -> Evidence:
     if await _keeps_running(world, name):
         return Evidence(what=f"{name} runs", shown=True)
     await world.hold(name)
-    if not await world.release(name):
-        return Evidence(what=f"{name} is kept down by another fault", shown=True)
-    if await _keeps_running(world, name):
+    if (released := await world.release(name)) and await _keeps_running(world, name):
         return Evidence(what=f"{name} runs again", shown=True)
+    if not released or name in await world.down():
+        return Evidence(what=f"{name} is kept down by another fault", shown=True)
     target = world.machine(name)
     if not isinstance(target, WipeableDisk):
         return Evidence(what=f"{name} does not start on this disk", shown=False)
     await target.wipe()
-    return await ensure_running(world, name, on="a blank disk")
+    started = await ensure_running(world, name)
+    return Evidence(what=f"{started.what}, {BLANK_DISK}", shown=started.shown, node=name, remark=BLANK_DISK)
 
 
 async def _keeps_running(world: World, name: str) -> bool:

@@ -36,6 +36,9 @@ _LONGEST_PERIOD_S = 5.0
 _RESUME_WAIT_S = 2.0
 """How long to wait for a machine to resume. Other faults may briefly stop or trace its processes."""
 
+_RESPAWN_WAIT_S = 20.0
+"""How long a heal waits for a killed child process to be restarted by its parent."""
+
 _RESUME_POLL_S = 0.01
 _EXIT_POLL_S = 0.05
 
@@ -62,7 +65,8 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
     """Kills every process of the targets at once. Healing restarts the servers.
 
     Unlike a power cut, a kill preserves the page cache and closes connections. The option `process` kills only the
-    named process. If that process is still down when the fault is healed, the whole node is restarted.
+    named process, and healing leaves the other processes running. If Acked did not start the named process itself,
+    its parent must restart it. Otherwise the run is inconclusive.
     """
 
     needs: tuple[Capability, ...] = (Killable,)
@@ -89,23 +93,30 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
         if not self._process:
             return await self._kill(world, name)
         self._touched.add(name)
-        victims = await self._find_named(world, name, kill=True)
+        victims = await world.kill_process(name, self._process, self)
         if not victims:
             self._touched.remove(name)
             return idle(f"no process on {name} is called {self._process}", name)
         return await _exit_evidence(world, name, victims)
 
     async def _heal_on(self, world: World, name: str) -> Evidence:
-        if name in self._touched:
-            if pids := await self._find_named(world, name):
+        if name not in self._touched:
+            return await self._downtime.end(world, name)
+        machine, loop = as_capability(world.machine(name), NamedProcesses), asyncio.get_running_loop()
+        before, end = machine.supervised().values(), loop.time() + _RESPAWN_WAIT_S
+        while True:
+            released = await world.restore_process(name, self)
+            if started := [each.name for each in machine.supervised().values() if each not in before]:
+                what = f"{name}: Acked started {', '.join(started)} again"
+                return Evidence(what=what, shown=bool(await world.machine(name).alive()))
+            if pids := sorted(await machine.find_processes(self._process)):
                 return Evidence(what=f"{name}: {self._process} runs again, {listing(pids)}", shown=True)
-            await self._kill(world, name)
-            self._touched.remove(name)
-        return await self._downtime.end(world, name)
-
-    async def _find_named(self, world: World, name: str, *, kill: bool = False) -> list[int]:
-        machine = as_capability(world.machine(name), NamedProcesses)
-        return sorted(await machine.find_processes(self._process, kill=kill))
+            if not released:
+                return Evidence(what=f"{name} released; another fault still keeps it down", shown=True)
+            if loop.time() > end:
+                what = f"{name}: no parent process has restarted {self._process}, and Acked cannot start it"
+                return Evidence(what=what, shown=False)
+            await asyncio.sleep(_EXIT_POLL_S)
 
     async def _kill(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from harness.errors import HarnessError
@@ -11,6 +12,9 @@ T = TypeVar("T")
 
 CLOSE_S = 5.0
 """How long tasks and threads may take to end when their event loop closes."""
+
+MOST_THREADS = 4096
+"""The limit for `asyncio.to_thread`. With Python's small default, calls to a paused server block the rest."""
 
 stuck: list[object] = []
 """The cleanup tasks that `run_and_close` gave up waiting for. If there are any, Python would hang on exit."""
@@ -21,6 +25,7 @@ def run_and_close(
 ) -> T:
     """Like `asyncio.run`, but return even if a task or thread of a database driver never ends."""
     runner = asyncio.Runner(loop_factory=loop_factory)
+    runner.get_loop().set_default_executor(ThreadPoolExecutor(MOST_THREADS))
     try:
         return runner.run(main)
     finally:

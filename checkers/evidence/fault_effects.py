@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from harness.api import Effect, Injection, RecordedRun, Role
-from harness.api.injection import DAMAGE, UNRELIABLE_DISK
+from harness.api.injection import BLANK_DISK, DAMAGE, UNRELIABLE_DISK
 
 FOREVER = (1 << 62) - 1
 
@@ -54,6 +54,7 @@ def _destruction(
     damage = injection.has_effect(*DAMAGE) or (
         injection.has_effect(Effect.FLUSHES_LIED) and _lost_power_during(injection, node, injections)
     )
+    damage |= any(each.node == node and each.remark == BLANK_DISK for each in injection.healed)
     killed = kills and injection.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
     killed = killed and not injection.has_effect(Effect.SHUT_DOWN)
     if not (damage or killed or injection.has_effect(Effect.DISK_LOST, Effect.MEMORY_LOST)):

@@ -9,16 +9,20 @@ A violation that a checker finds makes the run fail regardless of these conditio
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from harness.api.checker import CheckResult, Finding, inconclusive_finding, result_of
+from harness.api.checker import CheckResult, Finding, RecordedRun, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
 from harness.api.system import OPERATOR_WAITS
+from harness.history.history import Outcome
 from harness.history.record.result import FaultTally, PreconditionResult
 from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
 
 NAME = "soundness"
+
+_START_NS = 10 * 10**9
+"""A server crashed at start-up if it exited within this time after a heal had started it."""
 
 
 def check_preconditions(
@@ -32,22 +36,26 @@ def check_preconditions(
     generated: bool = False,
     recovery_expected: bool = True,
     killed: bool = False,
+    crash: str = "",
 ) -> CheckResult:
     """Return `passed` if the run tested something, and otherwise `inconclusive` with the reasons.
 
     `acknowledged` is the number of acknowledged client writes, and `planned` the number of planned faults.
     `optional` contains the ids of the optional faults. `state` is None if the harness was killed during the run.
-    `killed` is True if it was killed at any time before it saved a verdict.
+    `killed` is True if it was killed at any time before it saved a verdict. `crash` comes from `describe_crash`.
     """
+    recovery = list(_recovery_findings(state, expected=recovery_expected))
     findings = (
         *_state_findings(state, acknowledged, killed=killed),
+        # A crash comes early, because it also explains why faults and preconditions failed.
+        *([inconclusive_finding(crash, *recovery.pop(0).lines)] if crash and recovery else ()),
         *_plan_findings(state, injections, planned, optional, generated=generated),
         *(
             inconclusive_finding(f"a precondition was not met: {each.text}")
             for each in preconditions
             if each.applies and not each.met
         ),
-        *_recovery_findings(state, expected=recovery_expected),
+        *recovery,
     )
     faults = [injection for injection in injections if not injection.compared]
     healed = sum(map(_is_proved, faults))
@@ -62,6 +70,26 @@ def check_preconditions(
         summary += f", and {len(findings) - 1} more"
     counts = {"injections": len(injections), "proved": healed, "idle": idle}
     return result_of(NAME, summary, findings, statistics={"acknowledged_by_clients": acknowledged, **counts})
+
+
+def describe_crash(run: RecordedRun, acknowledged: int) -> str:
+    """Describe the servers that crashed and never answered a client again, or return "" if there are none."""
+    if not run.unexpected_exits or run.recovered is None or (run.recovered and run.settled):
+        return ""
+    answered_ns = {each.node: each.call_ns for each in run.history if each.outcome is Outcome.OK}
+    exits = {each.node: each for each in run.unexpected_exits if each.at_ns > answered_ns.get(each.node, 0)}
+    if not exits:
+        return ""
+    starts = [(each.targets, each.healing_ns) for each in run.injections if each.has_effect(Effect.KILLED)]
+    at_start = all(
+        any(node in nodes and at_ns and 0 <= each.at_ns - at_ns < _START_NS for nodes, at_ns in starts)
+        for node, each in exits.items()
+    )
+    servers = f"{len(exits)} of {plural(len({*run.contract.nodes, *exits}), 'server')}"
+    crashed, reason = "crashed at start-up" if at_start else "crashed", exits[min(exits)].description
+    if run.recovered or run.final_primary:
+        return f"{servers} {crashed} and did not recover: {reason}"
+    return f"{servers} {crashed}, and {plural(acknowledged, 'acknowledged write')} cannot be read: {reason}"
 
 
 def tally(

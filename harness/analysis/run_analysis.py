@@ -183,6 +183,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         generated=scenario.generated,
         recovery_expected=run.recovery_expected,
         killed=killed,
+        crash=preconditions.describe_crash(run, measured.acknowledged),
     )
     checks = [precondition_check]
     for check in checking.run_checkers(

@@ -7,12 +7,13 @@ separately. A `Link` is one direction of traffic. Packet counts never include Ac
 
 import enum
 from collections.abc import Collection, Mapping
+from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 
 from harness.api.injection import Stall
-from harness.api.machine import Link
+from harness.api.machine import Link, Process
 
 
 @runtime_checkable
@@ -32,6 +33,15 @@ class NamedProcesses(Protocol):
 
         With `kill`, also send them SIGKILL and wait until they have exited.
         """
+
+    def supervised(self) -> Mapping[str, Process]:
+        """Return the latest process that was started under each name, even if it has exited."""
+
+    async def restart(self, name: str) -> None:
+        """Repeat the latest call of `Machine.start` for `name`, unless the disk has since been wiped."""
+
+    def skip_starts(self, names: Collection[str]) -> AbstractContextManager[None]:
+        """Within the block, `Machine.start` starts nothing for these names, and returns their latest process."""
 
 
 @runtime_checkable

@@ -51,10 +51,22 @@ class World(Protocol):
         """Prevent restarts of the system on machine `name` until `release`. Call this before stopping the node."""
 
     async def release(self, name: str) -> bool:
-        """Undo one `hold`. If no holds remain, make sure that the system is started, and return True.
+        """Undo one `hold`. Unless another fault keeps the server down, make sure that it runs, and return True.
 
         The hold is removed even if the start fails. Raises NodeError if the machine has no power.
         """
+
+    async def down(self) -> frozenset[str]:
+        """Return the nodes that a fault keeps down and on which no database process runs."""
+
+    async def kill_process(self, name: str, process: str, by: object) -> Collection[int]:
+        """Kill the processes called `process` on a `NamedProcesses` machine, and return their ids.
+
+        No other fault restarts them until the caller, which `by` identifies, calls `restore_process`.
+        """
+
+    async def restore_process(self, name: str, by: object) -> bool:
+        """Undo `kill_process`, and leave running processes alone. Return False if the server must stay down."""
 
     async def pause(self, name: str, by: object) -> None:
         """Pause a `Pausable` machine's processes. `by` identifies the caller. Call `resume` even after errors."""

@@ -61,6 +61,9 @@ DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
 UNRELIABLE_DISK = (*DAMAGE, Effect.FLUSHES_LIED)
 """After these effects, a node may refuse to use its disk."""
 
+BLANK_DISK = "on a blank disk"
+"""The `Evidence.remark` of a heal that replaced the disk of `Evidence.node`."""
+
 
 class Stall(Struct, frozen=True, kw_only=True):
     """A stall of a disk's flushes. No flush finished for at least `for_ns` after the injection began.

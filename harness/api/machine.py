@@ -114,6 +114,8 @@ class ClusterConfig(Struct, frozen=True, kw_only=True):
     on_line: OnMachineLine | None = None
     """Receives the standard output of all supervised processes. If this is set, that output is not logged."""
     on_unexpected_exit: OnUnexpectedExit | None = None
+    on_action: Callable[[str, str], None] = lambda node, action: None
+    """Receives a machine's name and each start, stop, kill or wipe on it, such as "kill etcd". Not simulated."""
     on_clock: OnClock | None = None
     """Receives periodic samples from machines that have their own clocks."""
 

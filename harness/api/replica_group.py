@@ -98,6 +98,10 @@ class _Member:
         return self._guard is not None and not self._guard.done()
 
     @property
+    def running(self) -> bool:
+        return self.up and self._process is not None and self._process.returncode is None
+
+    @property
     def stale(self) -> bool:
         """Whether the node still acts as primary although it has been replaced."""
         return self.left_alone and self.needs_clone and bool(self.led)
@@ -258,6 +262,8 @@ class ReplicaGroup:
         """Start a node in its current role. If the node must be cloned first, that happens in the background."""
         member = self._members[node]
         async with self._lock:
+            if member.running:  # only a process next to the server was killed
+                return
             await member.boot()
             if (self._formed or node != self.primary) and not await member.server.has_data():
                 member.needs_clone, member.led = True, 0

@@ -151,7 +151,7 @@ class System(Plugin):
 
     An adapter must define `modes`, `ports`, `timeouts`, `contract`, `start`, `status` and `client`. They have no
     defaults, because every verdict depends on them. Attributes can be set on the class or in `__init__`. Methods
-    must never block the event loop.
+    must never block the event loop: call a synchronous driver with `asyncio.to_thread`.
     """
 
     entry_point_group = "acked.systems"
@@ -195,7 +195,10 @@ class System(Plugin):
 
     @abstractmethod
     async def start(self, machine: Machine) -> None:
-        """Start one node without waiting for it. Also called to restart it after a kill, a power cut or a wipe."""
+        """Start one node without waiting for it. Also called to restart it after a kill, a power cut or a wipe.
+
+        After a fault has killed only the server, `machine.start` skips the processes that are still running.
+        """
 
     @abstractmethod
     async def status(self, node: str) -> NodeStatus:

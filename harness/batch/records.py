@@ -84,6 +84,8 @@ class BatchRecord(Struct, frozen=True, kw_only=True):
     """The version of Acked, with the commit if Acked runs from a checkout."""
     test_cases: tuple[NightlyTestCase, ...] = ()
     """The planned test cases. Only a nightly run lists them."""
+    planned: Mapping[str, tuple[str, int]] = {}
+    """The mode and the number of runs of each test case, if the batch has a fixed list of runs."""
     fixed_seeds: Mapping[str, tuple[int, ...]] = {}
     known: tuple[KnownFinding, ...] = ()
     allow_skipped: bool = False

@@ -112,6 +112,8 @@ def _problem_intervals(directory: Path) -> Iterator[tuple[float, float]]:
         state = run_state.read(directory)
     except DamagedError:
         injections, state = (), None
+    if state and (state.blocked or state.unexpected_exits):  # the cause is known, and it is not the host
+        return
     known = False
     for injection in injections:
         if injection.error or not (injection.injection_proven and injection.heal_proven):

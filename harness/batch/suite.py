@@ -17,8 +17,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.protocol import ProtocolSearch
-from harness.batch import conclusion
-from harness.batch.records import Batch, BatchRecord, JournalEntry, by_test_case
+from harness.batch import conclusion, known_bad
+from harness.batch.known_findings import KnownFinding
+from harness.batch.records import NIGHTLY, Batch, BatchRecord, JournalEntry, by_test_case
 from harness.errors import UsageError
 from harness.history.record.batch_result import BatchResult, TestCaseResult, TestCaseState
 from harness.history.record.summary import AGAIN
@@ -117,6 +118,8 @@ class ListedRuns(Generic[RunT]):
         if clash := next((name for name, count in directories.items() if count > 1), None):
             raise UsageError(f"two runs would be named {clash}: rename one of the scenarios")
         self.scenarios = [each.scenario for each in self.runs]
+        counts = Counter(each.test_case for each in self.runs)
+        self.planned = {each.test_case: (each.scenario.mode, counts[each.test_case]) for each in self.runs}
         self._waiting = list(self.runs)
         self._until_failed = until_failed
 
@@ -133,17 +136,32 @@ class ListedRuns(Generic[RunT]):
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the result. A test case passes only if all of its runs were executed."""
-        made, planned = by_test_case(batch.runs), dict[str, list[PlannedRun]]()
-        for each in self.runs:
-            planned.setdefault(each.test_case, []).append(each)
-        test_cases = [_test_case(name, runs, made[name]) for name, runs in planned.items()]
+        made = by_test_case(batch.runs)
+        test_cases = [_test_case(name, *plan, made[name]) for name, plan in self.planned.items()]
         return conclusion.conclude_batch(batch, test_cases, gaps=tuple(_unrepeatable(batch.runs)))
 
 
-def _test_case(name: str, planned: Sequence[PlannedRun], made: Sequence[JournalEntry]) -> TestCaseResult:
-    test_case = conclusion.conclude_test_case(name, made, group=planned[0].scenario.mode)
-    if len(made) < len(planned) and test_case.state.verdict is Verdict.PASSED:
-        headline = f"only {len(made)} of {plural(len(planned), 'run')} finished"
+def conclude_killed(batch: Batch) -> BatchResult:
+    """Return the result of a batch that was killed, from its journal alone. The result is never a pass."""
+    record = replace(batch.record, finished=False)
+    if record.command != NIGHTLY:  # for a nightly run, `batch_directory.read` has done this
+        groups = {run.test_case: (run.summary.fault, run.summary.backend) for run in batch.runs}
+        batch = known_bad.apply_known_bad_results(batch, groups)
+    made = by_test_case(batch.runs)
+    planned = {each.name: (each.mode, 1) for each in record.test_cases} | dict(record.planned)
+    test_cases = [
+        _test_case(name, *planned.get(name, ("", 1)), made[name], record.known)
+        for name in {**planned, **made}
+    ]
+    return conclusion.conclude_batch(replace(batch, record=record), test_cases)
+
+
+def _test_case(
+    name: str, mode: str, planned: int, made: Sequence[JournalEntry], known: Sequence[KnownFinding] = ()
+) -> TestCaseResult:
+    test_case = conclusion.conclude_test_case(name, made, known, group=mode)
+    if len(made) < planned and test_case.state.verdict is Verdict.PASSED:
+        headline = f"only {len(made)} of {plural(planned, 'run')} finished"
         return replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, why="")
     return test_case
 

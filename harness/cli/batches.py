@@ -23,7 +23,7 @@ from harness.batch.availability import require_host, trial_directory
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
-from harness.batch.suite import Suite
+from harness.batch.suite import ListedRuns, Suite
 from harness.batch.workers import DaskWorkers
 from harness.cli import batch_output, options, steps
 from harness.cli.batch_options import BatchOptions
@@ -79,13 +79,12 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         *defaults.outline,
     ):
         display.paragraph("", line)
-    say(
-        f"Starting {plural(defaults.runs, 'run') if defaults.runs else 'the runs'}, {jobs} at a time.",
-        err=True,
-    )
-    record = replace(record, allow_skipped=chosen.allow_skipped)
+    planned = suite.planned if isinstance(suite, ListedRuns) else {}
+    record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     steps.provision((each.backend, each.nodes) for each in suite.scenarios)
+    runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
+    say(f"Starting {runs}, {jobs} at a time.", err=True)
     if resumed:
         directory, record = resumed
     else:
@@ -246,8 +245,12 @@ def _resume(path: Path, record: BatchRecord) -> tuple[Path, BatchRecord] | None:
     advice = f"that was `{shlex.join(info.command)}`" if info else "name another directory"
     record = batch_directory.resume_record(directory, batch_directory.read(directory).record, record, advice)
     files.resume(directory)
-    # Delete the old reports now, so that they cannot be mistaken for current ones if this process is killed.
+    remove_reports(directory)
+    return directory, record
+
+
+def remove_reports(directory: Path) -> None:
+    """Delete a resumed batch's old reports, which would look current if this process were killed."""
     with files.explain_write_errors(directory):
         for name in (BATCH_FILE, REPORT_FILE, junit.FILE, markdown.FILE):
             (directory / name).unlink(missing_ok=True)
-    return directory, record

@@ -15,9 +15,9 @@ from harness.report import batch_text, junit, markdown, overview, pages, tables
 from harness.report.run_page import REPORT_FILE
 
 
-def write(directory: Path) -> Path:
-    """Write the reports from `batch.json`, and return the path of the page."""
-    result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
+def write(directory: Path, result: BatchResult | None = None) -> Path:
+    """Write the reports from `result` or else from `batch.json`, and return the path of the page."""
+    result = result or json_lines.read_record(directory / BATCH_FILE, BatchResult)
     with_pages = {str(page.parent.relative_to(directory)) for page in directory.glob(f"*/*/{REPORT_FILE}")}
     if config := result.configuration:
         for snippet in filter(None, (config.snippet, config.full_snippet)):

@@ -110,8 +110,8 @@ def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
 
 def first_try(first: FirstAttempt) -> str:
     """Explain in one line why a run was retried."""
-    host = f"The host was busy: {first.starved}" if first.starved else "Nothing shows that the host was busy"
-    return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}. {host}."
+    host = f" The host was busy: {first.starved}." if first.starved else ""
+    return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}.{host}"
 
 
 def saturation(run: RunResult | RunSummary) -> str:

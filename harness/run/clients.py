@@ -166,7 +166,7 @@ class ClientRunner:
 
     async def _next(self, worker: int, process: int) -> Invocation | None:
         now_ns = self._run.clock.now_ns
-        while not self._stopped:
+        while not (self._stopped or self._run.loop_watchdog.error):
             context = Context(now_ns=now_ns(), worker=worker, process=process, busy=self._busy)
             step, following = self._generator.next(context)
             if isinstance(step, Invocation):

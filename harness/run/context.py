@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
+import msgspec
 from msgspec.structs import replace
 
 from harness import files, plugins
@@ -25,14 +26,15 @@ from harness.api import (
 )
 from harness.api.observer import Observer, StatusSample
 from harness.api.system import NodeStatus
-from harness.errors import AckedError
+from harness.errors import AckedError, DirectoryError
 from harness.history.history import HOST_TIME, Clock, Origin
 from harness.history.record.node_events import EvidenceRecorder
 from harness.history.record.recording import InjectionLog, Recording
-from harness.history.record.run_directory import ERROR_FILE, HISTORY_FILE, INJECTIONS_FILE
+from harness.history.record.run_directory import ACTIONS_FILE, ERROR_FILE, HISTORY_FILE, INJECTIONS_FILE
 from harness.history.record.run_state import RunState
 from harness.history.recorder import Recorder, Spool
 from harness.run import capabilities
+from harness.run.blocking import LoopWatchdog
 from harness.run.fault_coordinator import FaultCoordinator
 from harness.run.hangs import Watchdog
 from harness.run.interrupts import Interrupts, unless
@@ -83,8 +85,8 @@ class RunContext:
         """Set when the system has acknowledged a client's write."""
         self.died = asyncio.Event()
         """Set when a process exits without having been killed by a fault."""
-        self.stranger = asyncio.Event()
-        """Set when a server that does not belong to this run takes one of the system's ports."""
+        self.aborted = asyncio.Event()
+        """Set when an unrelated server takes one of the system's ports, or the adapter blocks the event loop."""
         self.cluster = make_cluster(
             ClusterConfig(
                 names=assembly.node_names(self.scenario.nodes),
@@ -98,6 +100,7 @@ class RunContext:
                 on_port_conflict=self._on_stranger,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
                 on_unexpected_exit=self._on_unexpected_exit,
+                on_action=self._on_action,
                 on_clock=self.evidence.take_clock,
             )
         )
@@ -142,6 +145,11 @@ class RunContext:
         """The clients' calls in progress. They are tracked only if the timing of a fault depends on them."""
         return Traffic()
 
+    @cached_property
+    def loop_watchdog(self) -> LoopWatchdog:
+        """Detects that the adapter blocks the event loop. It is not used in a simulation."""
+        return LoopWatchdog(self.system.ports.values())
+
     @property
     def observed(self) -> bool:
         """Whether the harness polls the nodes. It does not in a simulation, where polling would alter the run."""
@@ -162,6 +170,7 @@ class RunContext:
         )
         self.history_file = spool.open(self.directory / HISTORY_FILE)
         self.injections = InjectionLog(spool.open(self.directory / INJECTIONS_FILE), self.observer, self.mask)
+        self._actions = None if self.simulated else spool.open(self.directory / ACTIONS_FILE)
         self.recorder = Recorder(self.history_file, origin)
 
     @contextlib.contextmanager
@@ -213,6 +222,12 @@ class RunContext:
         self.evidence.take(node, monotonic_ns, line)
         self.observer.on_report(node, line)
 
+    def _on_action(self, node: str, action: str) -> None:
+        line = {"at_ns": self.clock.now_ns(), "node": node, "action": self.mask.text(action)}
+        with contextlib.suppress(DirectoryError):  # a heal must go on, and closing the file reports the error
+            if self._actions:
+                self._actions.append(msgspec.json.encode(line))
+
     def _on_unexpected_exit(self, unexpected_exit: UnexpectedExit) -> None:
         at_ns = unexpected_exit.at_ns - self.clock.origin.monotonic_ns
         self.state.unexpected_exits += (
@@ -224,4 +239,4 @@ class RunContext:
 
     def _on_stranger(self, message: str) -> None:
         self.state.error, self.state.stranger = self.mask.text(message), True
-        self.stranger.set()
+        self.aborted.set()

@@ -5,15 +5,27 @@ last of these faults releases it, so that healing one fault never undoes another
 """
 
 import asyncio
+import signal
 from collections import Counter, defaultdict
+from collections.abc import Collection
 from contextlib import AbstractAsyncContextManager
+from typing import NamedTuple, cast
 
-from harness.api.capabilities import Pausable, PowerControl
+from harness.api.capabilities import NamedProcesses, Pausable, PowerControl
 from harness.api.fault import Pin
-from harness.api.machine import Cluster, Machine
-from harness.api.system import System, database_pids
+from harness.api.machine import Cluster, Machine, Process
+from harness.api.replica_group import ReplicaGroup
+from harness.api.system import System, database_pids, status_of
 from harness.errors import HarnessError, NodeError
 from harness.tasks import together
+
+
+class _PartialKill(NamedTuple):
+    """The supervised processes that a fault killed and spared. `server` means that it took the server down."""
+
+    killed: Collection[Process] = ()
+    spared: Collection[Process] = ()
+    server: bool = False
 
 
 class FaultCoordinator:
@@ -24,6 +36,8 @@ class FaultCoordinator:
         self.system = system
         self.pins: list[Pin] = []
         self._holds: Counter[str] = Counter()
+        self._kills: defaultdict[str, dict[object, _PartialKill]] = defaultdict(dict)
+        self._to_restart: defaultdict[str, list[Process]] = defaultdict(list)
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pausing: defaultdict[str, set[object]] = defaultdict(set)
         self._pause_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -46,17 +60,42 @@ class FaultCoordinator:
                 return False
             if isinstance(machine, PowerControl) and not await machine.powered():
                 raise NodeError(f"cannot start {name}: it is powered off, although no fault keeps it off")
+            if self._kills[name] or self._to_restart[name]:
+                return await self._start_missing(name)
             if not await self.runs(name):
                 await self.system.start(machine)
             return True
+
+    async def kill_process(self, name: str, process: str, by: object) -> Collection[int]:
+        machine = cast(NamedProcesses, self.machine(name))
+        async with self._locks[name]:
+            ran = [each for each in machine.supervised().values() if each.returncode is None]
+            if pids := await machine.find_processes(process, kill=True):
+                killed = [each for each in ran if each.returncode == -signal.SIGKILL]
+                spared = [each for each in ran if each not in killed and each.name != ReplicaGroup.MARKER]
+                server = any(not spared or each.name in self.system.database_processes[:1] for each in killed)
+                self._kills[name][by] = _PartialKill(
+                    killed, spared, server or not await self.machine(name).alive()
+                )
+                # A quick heal must not find a marker that the adapter is about to stop.
+                if server and (marker := machine.supervised().get(ReplicaGroup.MARKER)):
+                    await marker.stop(grace_s=0)
+            return pids
+
+    async def restore_process(self, name: str, by: object) -> bool:
+        await self.hold(name)
+        killed, spared, _ = self._kills[name].pop(by, _PartialKill())
+        # A process may have failed because it needed a killed process, as a wrapper script does.
+        self._to_restart[name] += [*killed, *(each for each in spared if (each.returncode or 0) > 0)]
+        return await self.release(name)
 
     async def runs(self, name: str) -> bool:
         """Return whether a database process runs on a node. A coordination service such as etcd does not count."""
         return bool(await database_pids(self.system, self.cluster.machines[name]))
 
     async def down(self) -> frozenset[str]:
-        """Return the nodes that a fault keeps down and on which no database process runs."""
         held = tuple(name for name, faults in self._holds.items() if faults)
+        held += tuple(name for name, kills in self._kills.items() if kills)
         running = await together(map(self.runs, held))
         return frozenset(name for name, runs in zip(held, running, strict=True) if not runs)
 
@@ -77,6 +116,34 @@ class FaultCoordinator:
 
     def alone(self, name: str, part: str) -> AbstractAsyncContextManager[None]:
         return self._part_locks[name, part]
+
+    async def _start_missing(self, name: str) -> bool:
+        """Start the processes that no fault keeps down any longer. Return False if the server must stay down.
+
+        The adapter starts a server, because the node's role may have changed. Any other process gets its previous
+        command, because `System.start` may change files that the running server uses.
+        """
+        machine, kills = cast(NamedProcesses, self.machine(name)), self._kills[name].values()
+        before, server_stays_down = machine.supervised(), any(kill.server for kill in kills)
+        missing = [each.name for each in before.values() if each in self._to_restart[name]]
+        if not server_stays_down and await self._lacks_server(name, missing):
+            running = [each.name for each in before.values() if each.returncode is None]
+            with machine.skip_starts([*running, *(each.name for kill in kills for each in kill.killed)]):
+                await self.system.start(self.machine(name))
+        if machine.supervised() == before:
+            await together(map(machine.restart, missing))
+        self._to_restart[name].clear()
+        return not server_stays_down
+
+    async def _lacks_server(self, name: str, missing: Collection[str]) -> bool:
+        if missing and not self.system.database_processes:  # only a request shows which process is the server
+            try:
+                await status_of(self.system, name)
+            except NodeError:
+                return True
+        return any(each in missing for each in self.system.database_processes[:1]) or not await self.runs(
+            name
+        )
 
     def _pausable(self, name: str) -> Pausable:
         machine = self.cluster.machines[name]

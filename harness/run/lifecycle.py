@@ -5,7 +5,8 @@ power, and the phases `recover` and `read` are repeated.
 
 Even after an error, the run heals its faults, checks what it recorded, and tears down the machines. After the
 first interrupt (Ctrl-C or SIGTERM), it stops the clients and shortens the remaining phases. After a second
-interrupt, or if an unrelated server takes one of the database's ports, the run only heals and tears down.
+interrupt, the run only heals and tears down. It does the same if an unrelated server takes one of the database's
+ports, or if the adapter blocks the event loop.
 """
 
 import asyncio
@@ -99,7 +100,9 @@ async def execute(run: RunContext) -> RunResult:
             lambda _, context: run.warn(context["message"], context.get("exception"))
         )
     try:
-        await _record(run)
+        with _watching_loop(run):
+            await _record(run)
+        _note_block(run)
         result = _save(run, _analyze(run))
     except asyncio.CancelledError:
         run.state.interrupted = True
@@ -110,6 +113,28 @@ async def execute(run: RunContext) -> RunResult:
     return _save(run, replace(result, warnings=(*result.warnings, *warnings), seconds=run.state.seconds))
 
 
+def _watching_loop(run: RunContext) -> contextlib.AbstractContextManager[None]:
+    def before_exit() -> None:
+        if not (run.directory / RESULTS_FILE).exists():
+            _note_block(run)
+            _save_state(run)
+            _save(run, unchecked_result(run.scenario, run.state, Verdict.ERROR))
+
+    return (
+        contextlib.nullcontext() if run.simulated else run.loop_watchdog.watch(run.aborted.set, before_exit)
+    )
+
+
+def _note_block(run: RunContext) -> None:
+    """If the adapter blocked the event loop, record that error instead of the timeouts that it caused."""
+    if error := run.loop_watchdog.error:
+        state = run.state
+        state.error = state.recovered = state.settled = state.protected = None
+        state.blocked = state.cut_short = True
+        state.interrupted = run.interrupts.stop.is_set()
+        run.fail(error)
+
+
 async def _record(run: RunContext) -> None:
     try:
         with Spool(threaded=not run.simulated) as spool, contextlib.closing(run.evidence):
@@ -117,7 +142,7 @@ async def _record(run: RunContext) -> None:
             async with _watching(run, spool):
                 with contextlib.ExitStack() as stack, contextlib.suppress(Interrupted):
                     work = _recorded_phases(run, stack)
-                    await (work if run.simulated else unless(run.stranger.wait(), work))
+                    await (work if run.simulated else unless(run.aborted.wait(), work))
             for failure in filter(None, (run.evidence.error, run.injections.error)):
                 run.fail(failure)
     except DirectoryError as error:
@@ -254,13 +279,14 @@ def _analyze(run: RunContext) -> RunResult:
 async def _tear_down(run: RunContext) -> tuple[str, ...]:
     """Heal, disconnect and stop the machines. Errors are returned as warnings and do not change the verdict."""
     try:
-        with refuse_stray_cancellation("the teardown of the machines"):
+        with refuse_stray_cancellation("the teardown of the machines"), _watching_loop(run):
             async with contextlib.AsyncExitStack() as afterwards:
                 afterwards.push_async_callback(phases.down, run)
                 afterwards.push_async_callback(phases.disconnect, run.system)
                 await phases.heal(run)
     except Exception as error:
-        return (run.mask.text(f"the teardown failed: {type(error).__name__}: {error}"),)
+        cause = run.loop_watchdog.error if isinstance(error.__cause__, asyncio.CancelledError) else None
+        return (run.mask.text(f"the teardown failed: {type(cause or error).__name__}: {cause or error}"),)
     return ()
 
 

@@ -80,7 +80,9 @@ async def check_adapter(
         try:
             async with asyncio.timeout(scenario.ready_s + 4 * subject.recovery_s + 3 * ANSWER_S):
                 try:
-                    result = StepResult(name, "ok", await unless(alarm(), step(subject)))
+                    result = StepResult(
+                        name, "ok", await subject.unless_blocked(unless(alarm(), step(subject)))
+                    )
                 finally:
                     await subject.watchdog.require_ended()
         except PluginError as error:
@@ -96,7 +98,7 @@ async def check_adapter(
             result, blocked = StepResult(name, "wrong", detail), name if vital else None
         yield result
     try:
-        await phases.disconnect(system)
+        await subject.unless_blocked(phases.disconnect(system))
     except Exception as error:
         yield StepResult("end", "wrong", f"`disconnect` failed: {describe(error)}")
 

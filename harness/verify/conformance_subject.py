@@ -3,16 +3,19 @@
 import asyncio
 import contextlib
 import itertools
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 from harness import api, plugins
 from harness.api import Cluster, NodeError, NodeStatus, Reply, Role, System, status_of, together
+from harness.run.blocking import BLOCK_S, LoopWatchdog
 from harness.run.hangs import Watchdog
+from harness.run.interrupts import unless
 from harness.run.status import describe_status_errors
 from harness.scenario import assembly
 from harness.scenario.builtin import timeouts
 from harness.scenario.scenario import Scenario
+from harness.tasks import refuse_stray_cancellation
 
 T = TypeVar("T")
 
@@ -21,6 +24,9 @@ ANSWER_S = 5.0
 
 PROMOTION_S = 2.0
 """The time that a failover may take in addition to twice the system's longest timeout."""
+
+PAUSED_BLOCK_S = 1.0
+"""How long an adapter may block the event loop while servers are paused. A driver's timeout may be short."""
 
 KEY = "l0"
 """The database key under which the check stores a list. Every write of the check appends to that list."""
@@ -48,6 +54,19 @@ class SystemUnderTest:
         self.recovery_s = scenario.recovery_s + 2 * self.longest_timeout_s
         self.watchdog = Watchdog(assembly.patience_s(scenario))
         self.watchdog.guard(system)
+        self.loop_watchdog = LoopWatchdog(system.ports.values())
+
+    async def unless_blocked(self, work: Coroutine[Any, Any, T]) -> T:
+        """Await `work`. Raises PluginError if the adapter blocks the event loop."""
+        if isinstance(self.cluster, api.HasSimulatedTime):
+            return await work
+        blocked, earlier = asyncio.Event(), self.loop_watchdog.error
+        try:
+            with self.loop_watchdog.watch(blocked.set), refuse_stray_cancellation("the adapter"):
+                return await unless(blocked.wait(), work)
+        finally:
+            if self.loop_watchdog.error and not earlier:
+                raise self.loop_watchdog.error
 
     async def eventually(self, attempt: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
         """Repeat `attempt` until it succeeds. If it still fails after the time limit, propagate its exception."""
@@ -78,8 +97,10 @@ class SystemUnderTest:
             raise StepUnsupportedError("these machines cannot be paused")
         try:
             await together(machine.pause() for machine in machines)
+            self.loop_watchdog.limit_s = PAUSED_BLOCK_S
             yield
         finally:
+            self.loop_watchdog.limit_s = BLOCK_S
             await together(machine.resume() for machine in machines)
 
     async def call_on(self, client: Any, f: str, *args: Any) -> Any:

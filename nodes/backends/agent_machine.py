@@ -9,8 +9,8 @@ import os
 import signal
 import stat
 import time
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -51,6 +51,10 @@ class AgentMachine:
         self._caveat = ""
         self._changing_stalls = asyncio.Lock()
         self._disk_users = 0
+        self._record = partial(config.on_action, self.name)
+        self._starts: dict[str, Callable[[], Awaitable[ProcessHandle]]] = {}
+        self._supervised: dict[str, ProcessHandle] = {}
+        self._skipped: Collection[str] = ()
 
     async def run(
         self,
@@ -73,14 +77,35 @@ class AgentMachine:
         env: Mapping[str, str] | None = None,
         on_line: OnLine | None = None,
     ) -> ProcessHandle:
+        self._starts[name] = partial(self.start, name, argv, env=env, on_line=on_line)
+        if name in self._skipped:
+            return self._supervised[name]
         process = self.processes.add(name, self.service.processes, on_line)
+        self._record(f"start {name}")
         try:
             async with self._without_stalls():
                 await self.service.processes.start(process.number, name, list(argv), dict(env or {}))
         except Exception:
             process.abandon()
             raise
+        self._supervised[name] = process
         return process
+
+    def supervised(self) -> Mapping[str, ProcessHandle]:
+        return dict(self._supervised)
+
+    async def restart(self, name: str) -> None:
+        if start := self._starts.get(name):
+            killed = self._supervised[name]
+            killed.successor = await start()
+
+    @contextmanager
+    def skip_starts(self, names: Collection[str]) -> Iterator[None]:
+        self._skipped = names
+        try:
+            yield
+        finally:
+            self._skipped = ()
 
     async def put(self, local: Path, remote: str) -> None:
         async with self._without_stalls():
@@ -111,14 +136,20 @@ class AgentMachine:
         return frozenset(await self.service.processes.alive())
 
     async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:
+        if by:
+            self._record(f"send signal {by} to {name or 'all processes'}")
         async with self._without_stalls():
             await self.service.processes.terminate(name, int(by))
 
     async def find_processes(self, name: str, *, kill: bool = False) -> Collection[int]:
         async with self._without_stalls() if kill else nullcontext():
-            return frozenset(await self.service.processes.find(name, kill=kill))
+            pids = frozenset(await self.service.processes.find(name, kill=kill))
+        if kill and pids:
+            self._record(f"kill {name}")
+        return pids
 
     async def kill(self) -> Collection[int]:
+        self._record("kill all processes")
         async with self._without_stalls():
             return frozenset(await self.service.processes.kill())
 
@@ -133,6 +164,7 @@ class AgentMachine:
         return await self.service.processes.stopped()
 
     async def wipe(self) -> None:
+        self._before_wipe()
         async with self._without_stalls(outage=True):
             await self.service.wipe()
 
@@ -177,6 +209,10 @@ class AgentMachine:
                 await self.service.release_flushes()
                 self._stalling = False
         return alone
+
+    def _before_wipe(self) -> None:
+        self._record("wipe the disk")
+        self._starts.clear()
 
     @asynccontextmanager
     async def _without_stalls(self, *, outage: bool = False) -> AsyncIterator[None]:

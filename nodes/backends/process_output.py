@@ -8,7 +8,7 @@ import asyncio
 import os
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -30,15 +30,25 @@ _SHOWN_CHARACTERS = 1 << 10
 _PAUSE_NS = 5_000_000_000
 """If a process prints again after a silence this long, its earlier output is not searched for an exit reason."""
 
+_GO_PANIC = re.compile(rb"\n(?:panic|fatal error): .*\n")
+"""The first line of a Go program's crash. The stack traces that follow it can be longer than `_TAIL_BYTES`."""
+
 _REASONS = (
+    re.compile(
+        r"^(panic|fatal error): |^Fatal Python error: |^thread .* panicked at |^terminate called |^F\d{4,8} "
+        r"|[Aa]ssertion\b.* fail|==> .* is not true|^# +SIG[A-Z]+ \(0x"
+    ),
     re.compile(
         r"address already in use|cannot assign requested|unrecognized|unknown (variable|option|field)"
         r"|cannot allocate memory|not defined|invalid value|^caused by",
         re.IGNORECASE,
     ),
-    re.compile(r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):"),
+    re.compile(
+        r"\b(FATAL|PANIC|ERROR|FTL|panic)[]:](?! Aborting)|^[\w.$]+(Error|Exception):|^Exception in thread "
+        r'|level"?[:=] ?"?(fatal|panic)|\d C \| |crashed by signal|^SIG[A-Z]+: |^(?i:fatal)\b|\d\S* +FATAL '
+    ),
 )
-"""Patterns for the line that explains an exit, in order of preference: specific causes, then error markers."""
+"""Patterns for the line that explains an exit, in order of preference: crashes, specific causes, error markers."""
 
 
 class LineBuffer:
@@ -105,7 +115,10 @@ class LogStream:
     def take(self, at_ns: int, chunk: bytes) -> None:
         if not self._recorded:
             earlier = self._tail if at_ns - self._tail_ns < _PAUSE_NS else b""
-            self._tail, self._tail_ns = (earlier + chunk)[-_TAIL_BYTES:], at_ns
+            text = (earlier or b"\n") + chunk
+            dropped = len(text) - _TAIL_BYTES
+            panic = _GO_PANIC.search(text, 0, dropped + _SHOWN_CHARACTERS) if dropped > 0 else None
+            self._tail, self._tail_ns = (panic[0] + b" " if panic else b"") + text[-_TAIL_BYTES:], at_ns
         block, lines = self._buffer.feed(chunk)
         if self._recorded and lines:
             block = block.replace(b"\n".join((*lines, b"")), b"", 1)
@@ -152,7 +165,12 @@ def find_exit_reason(lines: Sequence[str]) -> str:
     """Return the line that best explains why a server exited. The last line often only states that it exited."""
     unindented = [line for line in reversed(lines) if not line.startswith(" ")]
     found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
-    return next(found, lines[-1] if lines else "")
+    reason = next(found, lines[-1] if lines else "")
+    if re.match(
+        r"thread .*:$|terminate called after ", reason
+    ):  # Rust and C++ give the message on the next line
+        return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])
+    return reason
 
 
 def open_log(
@@ -173,21 +191,34 @@ def open_log(
 class ProcessHandle:
     """A supervised process (`harness.api.machine.Process`). `streams` are its standard output and error."""
 
-    def __init__(self, name: str, number: int, supervisor: Supervisor, streams: Sequence[LogStream]) -> None:
+    def __init__(
+        self,
+        name: str,
+        number: int,
+        supervisor: Supervisor,
+        streams: Sequence[LogStream],
+        record: Callable[[str], None],
+    ) -> None:
         self.name = name
         self.number = number
         self.streams = streams
         self.watchers = 0
         """How many callers have waited for or requested the exit. If this is nonzero, the exit is expected."""
-        self._supervisor = supervisor
+        self.successor: ProcessHandle | None = None
+        """The process that a heal started in place of this one. This handle then acts on the successor."""
+        self._supervisor, self._record = supervisor, record
         self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     @property
     def returncode(self) -> int | None:
+        if self.successor:
+            return self.successor.returncode
         return self._status.result() if self._status.done() else None
 
     async def wait(self) -> int:
         """Wait for the exit and return the status. The last output may arrive later."""
+        if self.successor:
+            return await self.successor.wait()
         self.watchers += 1
         try:
             return await asyncio.shield(self._status)
@@ -196,7 +227,10 @@ class ProcessHandle:
             raise
 
     async def stop(self, *, grace_s: float = 2.0) -> None:
-        if self.returncode is None:
+        if self.successor:
+            await self.successor.stop(grace_s=grace_s)
+        elif self.returncode is None:
+            self._record(f"stop {self.name}")
             self.watchers += 1
             await self._supervisor.stop(self.number, grace_s)
 
@@ -232,7 +266,8 @@ class ProcessTable:
             raise NodeError(f"{self.machine}: {name} is running already; see {log}")
         recorder = None if config.on_line is None else partial(config.on_line, self.machine)
         streams = open_log(log, recorder=recorder, on_line=on_line, limit_mb=config.log_limit_mb)
-        self._processes.append(ProcessHandle(name, len(self._processes), supervisor, streams))
+        record = partial(config.on_action, self.machine)
+        self._processes.append(ProcessHandle(name, len(self._processes), supervisor, streams, record))
         return self._processes[-1]
 
     def on_event(self, event: Mapping[str, Any], at_ns: int | None = None) -> None:

@@ -441,13 +441,14 @@ async def kills_one(cluster: LocalCluster) -> None:
     world, system = await world_of(cluster)
     machine = cluster.machines["n1"]
     helper = await machine.start("helper", ["sleep", "601"])
+    system.database_processes = ("beats",)
     kill = Kill({"process": "beats"})
     assert [evidence.shown for evidence in await kill.inject(world, ("n1",))] == [True]
     with pytest.raises(ConnectionRefusedError):
         await system.ask("n1")
     assert helper.returncode is None
     assert [evidence.shown for evidence in await kill.heal(world, ("n1",))] == [True]
-    assert await system.ask("n1")
+    assert await system.ask("n1") and helper.returncode is None
 
 
 def test_a_kill_of_one_process_leaves_the_others_running(tmp_path: Path) -> None:

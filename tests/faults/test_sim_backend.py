@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from checkers.evidence.fault_effects import destructions
 from harness import plugins
 from harness.api.capabilities import PacketFaults
 from harness.api.contract import Mode
@@ -167,6 +168,8 @@ def test_a_node_that_refuses_its_disk_after_a_lying_flush_gets_a_blank_one(tmp_p
     result = simulate(tmp_path, *steps, time_limit_s=6)
     assert result.verdict is Verdict.PASSED
     assert result.injections[0].healed[-1].what.endswith("on a blank disk")
+    (wipe,) = destructions(result.injections[:1])
+    assert wipe.disk, "the record of the heal is enough for the checkers to know that the disk was replaced"
 
 
 @pytest.mark.parametrize("force", [False, True])

@@ -2,10 +2,12 @@
 
 For a run, this command analyzes the recording again, rewrites the reports and exits with the new verdict. It warns
 if the new result differs from the recorded result. For a batch of runs, it rewrites the reports from batch.json
-and exits with the batch's verdict. It never changes results.json, batch.json or the history.
+and exits with the batch's verdict. If the batch was killed, it reports the runs that had finished. It never
+changes results.json, batch.json or the history.
 """
 
 import os
+import shlex
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -16,13 +18,15 @@ from msgspec.structs import replace
 from harness import files
 from harness.analysis import log_patterns, run_analysis
 from harness.api.checker import Limits
+from harness.batch import batch_directory
+from harness.batch.suite import conclude_killed
 from harness.cli import batch_output, options, steps
 from harness.cli.display import Display, print_json
 from harness.errors import DamagedError, UsageError
 from harness.history import json_lines
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.history.record.result import RunResult
-from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, TEST_CASES
+from harness.history.record.run_directory import PROGRESS_FILE, RESULTS_FILE, TEST_CASES, in_progress
 from harness.report import batch_report, run_page
 from harness.verdict import Verdict, exit_code, merge
 
@@ -64,18 +68,13 @@ def command(
 ) -> int:
     patterns = log_patterns.compile_patterns(log_pattern)
     run = steps.open_run(path, trust=trust)
-    if (run.directory / BATCH_FILE).is_file():
+    if (run.directory / BATCH_FILE).is_file() or (run.directory / PROGRESS_FILE).is_file():
         if time_limit_s or memory_limit_mb or patterns:
             raise UsageError(
                 f"{path}: --time-limit, --memory-limit and --log-pattern apply only to a run; "
                 f"the runs of this batch are in {run.directory / TEST_CASES}"
             )
         return _check_batch(run.directory, as_json=as_json, verbose=verbose)
-    if (run.directory / PROGRESS_FILE).is_file():
-        raise UsageError(
-            f"{path}: this batch has not finished. If it was killed, run the same command again. "
-            f"Unless it was `acked nightly`, add --resume {run.directory}"
-        )
     limits = Limits(time_limit_s=time_limit_s or Limits().time_limit_s, memory_limit_mb=memory_limit_mb)
     result = run_analysis.analyze(run, limits=limits)
     if patterns:
@@ -101,10 +100,10 @@ def command(
 
 
 def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
-    result = json_lines.read_record(directory / BATCH_FILE, BatchResult)
+    result = _conclude_if_killed(directory) or json_lines.read_record(directory / BATCH_FILE, BatchResult)
     problem: str | None = _READ_ONLY
     if os.access(directory, os.W_OK) and (
-        problem := _rewrite(directory, partial(batch_report.write, directory))
+        problem := _rewrite(directory, partial(batch_report.write, directory, result))
     ):
         result = replace(result, verdict=merge((result.verdict, Verdict.ERROR)))
     if problem:
@@ -116,6 +115,19 @@ def _check_batch(directory: Path, *, as_json: bool, verbose: bool) -> int:
         display.say(steps.header(f"the recorded result of `acked {result.command}`"))
         batch_output.show(replace(result, directory=str(directory)), display, verbose=verbose)
     return exit_code(result.verdict, interrupted=result.interrupted)
+
+
+def _conclude_if_killed(directory: Path) -> BatchResult | None:
+    """Return a result from the journal if the batch saved none. Its first warning says how to resume."""
+    if (directory / BATCH_FILE).is_file():
+        return None
+    if in_progress(directory):
+        raise UsageError(f"{directory}: this batch is still running. It will write its reports when it ends.")
+    result = conclude_killed(batch_directory.read(directory))
+    advice = (
+        f"The batch was killed. To finish it, repeat its command with --resume {shlex.quote(str(directory))}"
+    )
+    return replace(result, warnings=(advice, *result.warnings))
 
 
 def _rewrite(directory: Path, write: Callable[[], Path]) -> str | None:

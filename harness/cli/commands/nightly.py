@@ -147,6 +147,7 @@ def _run(
     nightly_run = batch_directory.read(directory)
     suite = NightlySuite(plan, nightly_run, earlier)
     if not record.finished:
+        batches.remove_reports(directory)
         # Write index.html now, in case this process is killed. Omit links to runs, which may soon be pruned.
         _write_history(directory.parent, plan, link_runs=False)
         _provision(suite)

@@ -51,6 +51,8 @@ class RunState(Struct, kw_only=True):
     error: str | None = None
     stranger: bool = False
     """True if an unrelated server took a node's port, so the history may contain answers from that server."""
+    blocked: bool = False
+    """True if the run was ended because the adapter blocked the event loop."""
     warnings: tuple[str, ...] = ()
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     saturation: Saturation | None = None

@@ -100,6 +100,7 @@ class VagrantMachine(SshMachine):
 
     async def wipe(self) -> None:
         if self._off:
+            self._before_wipe()
             self._pending_wipes += 1
         else:
             await super().wipe()

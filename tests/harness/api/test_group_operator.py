@@ -127,6 +127,7 @@ async def test_a_primary_that_is_left_alone_keeps_its_role_even_over_a_restart(g
 async def test_an_old_primary_without_its_disk_has_no_old_role(group, n1, n2, n3):
     group.leave_alone("n1")
     await group.promote("n2")
+    await n1.process.stop()
     n1.disk = False
     await group.start("n1")
     await settle(group)
@@ -173,3 +174,10 @@ async def test_a_switchover_to_a_replica_that_stays_behind_is_undone(group, n1, 
     n2.lags = False
     await settle(group)
     assert n1.writable and not n2.writable and group.primary == "n1"
+
+
+@on_group
+async def test_a_start_leaves_a_running_server_alone(group, n1, n2, n3):
+    process = n1.process
+    await group.start("n1")
+    assert process.returncode is None and n1.writable

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from harness.analysis import run_analysis
 from harness.api.checker import CheckResult
 from harness.api.injection import Evidence, Injection
+from harness.api.machine import UnexpectedExit
 from harness.batch import retries
 from harness.batch.records import JournalEntry
 from harness.history.record import starvation
@@ -21,6 +22,7 @@ from harness.verdict import Verdict
 from tests.support.fakes.batch import entry, work
 
 S = 10**9
+CRASH = UnexpectedExit(node="n1", process="etcd", at_ns=S, status=2)
 
 
 def inconclusive_entry(backend: str = "local", **fields: int) -> JournalEntry:
@@ -116,6 +118,8 @@ UNSETTLED = RunState(started_ns=1, stopped_ns=50 * S, unsettled="n3 did not answ
         ((SOUND,), UNSETTLED, 52, True),
         ((SOUND,), UNSETTLED, 20, False),
         ((SOUND,), RunState(), 3, True),
+        ((SOUND,), RunState(blocked=True), 3, False),
+        ((SOUND,), replace(UNSETTLED, unexpected_exits=(CRASH,)), 52, False),
     ],
 )
 def test_cpu_starvation_explains_only_errors_at_the_same_time(
@@ -134,6 +138,7 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is reported
+    assert ("busy" in summary_text.first_try(first)) is reported
 
 
 @pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])

@@ -1,16 +1,19 @@
 """Every output reports a process that crashed, and a failed start ends the run at once."""
 
+import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from harness.analysis import run_analysis
-from harness.analysis.preconditions import check_preconditions
+from harness.analysis.preconditions import check_preconditions, describe_crash
+from harness.api import Effect, Injection
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.workload import RESERVED
-from harness.history.history import Reply
+from harness.history.history import Outcome, Reply
 from harness.history.record import summary
 from harness.history.record.recording import Recording
 from harness.history.record.run_state import RunState
@@ -19,6 +22,7 @@ from harness.report import run_page, summary_text
 from harness.verdict import Verdict, exit_code
 from tests.support.fakes.run import FakeRun
 from tests.support.fakes.store import FakeSystem, open_run
+from tests.support.new_adapter import run_new_adapter
 
 UNEXPECTED_EXIT = UnexpectedExit(
     node="n2", process="store", at_ns=5_000, status=65, last_line="wrong checksum", log="logs/n2/store.log"
@@ -120,3 +124,51 @@ def test_a_failed_recovery_lists_the_unexpected_exits(went: RunState) -> None:
     (finding,) = result.findings
     assert finding.verdict is Verdict.INCONCLUSIVE
     assert finding.lines[-1] == f"at 0.000 s {WORDS}"
+
+
+@pytest.mark.parametrize(
+    ("at_s", "recovered", "answered", "words"),
+    [
+        (2, False, [], "2 of 3 servers crashed at start-up, and 189 acknowledged writes cannot be read"),
+        (60, False, [], "2 of 3 servers crashed, and 189 acknowledged writes cannot be read"),
+        (2, True, ["n3"], "1 of 3 servers crashed at start-up and did not recover"),
+        (2, False, ["n2", "n3"], ""),
+    ],
+)
+def test_only_servers_that_stayed_down_are_counted(
+    at_s: int, recovered: bool, answered: list[str], words: str
+) -> None:
+    nodes = ("n1", "n2", "n3")
+    run = SimpleNamespace(
+        contract=SimpleNamespace(nodes=nodes),
+        unexpected_exits=[replace(UNEXPECTED_EXIT, node=node, at_ns=at_s * 10**9) for node in nodes[1:]],
+        injections=[
+            Injection(id=0, fault="kill", targets=nodes, effects=(Effect.KILLED,), from_ns=0, healing_ns=1)
+        ],
+        history=[SimpleNamespace(node=node, call_ns=10**11, outcome=Outcome.OK) for node in answered],
+        recovered=recovered,
+        settled=False,
+        final_primary=None,
+    )
+    assert describe_crash(run, 189) == (words and f"{words}: {WORDS}")
+
+
+CRASHES_AT_A_RESTART = """
+class MineSystem(MineSystem):
+    async def start(self, machine):
+        if not await machine.exists(f"{machine.directory}/server.py"):
+            return await super().start(machine)
+        await machine.start("server", ["sh", "-c", "echo 'fatal error: fault'; echo 'main.main()'; exit 2"])
+
+    promote = api.System.promote
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("machines")
+def test_a_crash_that_prevents_the_final_reads_is_the_headline(tmp_path: Path) -> None:
+    done = run_new_adapter(tmp_path, CRASHES_AT_A_RESTART, "run", "s.yaml", "--json", fault="kill: {}")
+    result = json.loads(done.stdout)
+    assert done.returncode == 2 and result["headline"].startswith("1 of 3 servers crashed")
+    assert f"and {result['acknowledged']} acknowledged write" in result["headline"]
+    assert "cannot be read: server on n1 exited with status 2: fatal error: fault" in result["headline"]

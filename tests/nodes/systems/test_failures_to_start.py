@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.api import OperationFailed
-from nodes.backends.process_output import find_exit_reason
+from nodes.backends.process_output import find_exit_reason, open_log
 from nodes.systems.etcd import EtcdClient
 from nodes.systems.mysql.client import MySQLClient
 from nodes.systems.nats import NatsClient
@@ -34,12 +34,38 @@ Usage:
 patroni.exceptions.PatroniFatalException: 'Failed to bootstrap cluster'""",
         """*java.io.IOException: No snapshot found
  at org.apache.zookeeper.server.ZKDatabase.loadDataBase""",
+        "unexpected fault address 0x7f\n*fatal error: fault\nruntime.throw()\n bbolt/db.go:1054 +0x1ea",
+        "W | unrecognized environment variable\n*panic: tocommit(9) is out of range\nmain.main()",
+        '*{"level":"fatal","msg":"failed to open WAL"}\n{"level":"info","msg":"closed"}',
+        "*F0102 10:00:00.1 7 log.cc:9] Check failed: ok\n    @ 0x7f main",
+        "*db: log.c:9: replay: Assertion `length > 0' failed.\n/lib/libc.so.6(abort+0x12)",
+        "*1:M # Redis 7.0.15 crashed by signal: 11\n=== REDIS BUG REPORT END ===",
+        '*Exception in thread "main" java.io.EOFException\n at Log.read(Log.java:9)',
+        "*Fatal Python error: Aborted\nExtension modules: zlib",
     ],
 )
 def test_the_log_line_that_explains_a_failed_start_is_found(log):
     lines = log.splitlines()
     (marked,) = (line for line in lines if line.startswith("*") and not line.startswith("**"))
     assert find_exit_reason([line[1:] if line is marked else line for line in lines]) == marked[1:]
+
+
+@pytest.mark.parametrize(
+    "first",
+    ["thread 'main' panicked at src/log.rs:9:5:", "terminate called after throwing an instance of 'E'"],
+)
+def test_a_message_on_the_next_line_is_quoted_too(first):
+    assert find_exit_reason([first, "  bad checksum", "stack backtrace:"]) == f"{first} bad checksum"
+
+
+@pytest.mark.parametrize("size", [100, 1 << 20])
+def test_long_stack_traces_do_not_hide_a_panic(tmp_path, size):
+    out, err = open_log(tmp_path / "log", recorder=None, on_line=None, limit_mb=1)
+    text = b"fatal error: fault\n" + b"goroutine 1 [select]:\n\tdb.go:1054 +0x1ea\n" * 3000
+    for at in range(0, len(text), size):
+        err.take(0, text[at : at + size])
+    out.end(), err.end()
+    assert find_exit_reason(err.lines) == "fatal error: fault"
 
 
 def mariadb_client(machine, *, port):

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import command_line
+from tests.support import nightly_records
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -152,10 +154,46 @@ def test_a_batch_that_passed_is_an_error_if_its_report_cannot_be_written(acked, 
     assert code == 3 and "report.html: cannot be written" in err
 
 
-def test_check_says_how_to_finish_a_batch_that_was_killed(acked, batch):
-    (batch / "batch.json").unlink()
-    code, _, err = acked("check", str(batch))
-    assert code == 64 and err.endswith(f"add --resume {batch}\n")
+def test_a_killed_batch_keeps_its_violation_although_its_journal_is_torn(acked, batch):
+    for name in ("batch.json", *REPORTS):
+        (batch / name).unlink()
+    with (batch / "journal.jsonl").open("a") as journal:
+        journal.write('{"test_case":')
+    before = records(batch)
+    code, out, _ = acked("check", str(batch))
+    assert code == 1 and f"--resume {batch}" in out
+    assert "<failure" in (batch / "junit.xml").read_text() and records(batch) == before
+
+
+@pytest.mark.slow
+def test_a_killed_batch_is_reported_from_its_journal_and_can_then_be_resumed(acked, tmp_path):
+    for name, seconds in (("short", 0.3), ("long", 80000)):
+        Path(f"{name}.yaml").write_text(
+            f"{{name: {name}, mode: async, backend: sim, time_limit_s: {seconds}}}"
+        )
+    argv = [sys.executable, "-m", "harness", "run", "short.yaml", "long.yaml", "--jobs", "1", "--seed", "1"]
+    with subprocess.Popen([*argv, "--directory", "batch"], stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_until(Path("batch/test_cases/long.yaml").exists, "the second run starts")
+            code, _, err = acked("check", "batch")
+            assert code == 64 and "still running" in err
+        finally:
+            process.kill()
+    code, out, _ = acked("check", "batch", "--json")
+    passed, missing = json.loads(out)["test_cases"]
+    assert (code, passed["state"], missing["name"], missing["runs"]) == (2, "passing", "long", 0)
+    assert all("long" in Path("batch", name).read_text() for name in REPORTS)
+    done = subprocess.run([*argv, "--resume", "batch", "--budget", "1s"], capture_output=True, check=False)
+    assert json.loads(Path("batch/batch.json").read_text())["runs"] == 1, done
+
+
+@pytest.mark.parametrize("finished", ["", "a", "ab"])
+def test_a_killed_nightly_run_never_passes(acked, tmp_path, finished):
+    nightly_records.save(tmp_path, 1, *map(nightly_records.run, finished), test_cases="ab")
+    (tmp_path / "n1/batch.json").unlink(missing_ok=True)
+    code, out, _ = acked("check", "n1", "--json")
+    assert code == 2
+    assert [each["runs"] for each in json.loads(out)["test_cases"]] == [name in finished for name in "ab"]
 
 
 HISTORY = """\

@@ -90,6 +90,10 @@ class Candidate(NodeRole):
 
     def _obstacle(self, now: int) -> str | None:
         settings = self._core.settings
+        record = newest_record(self._granted)
+        if record and record.members.get(settings.name) != self._core.meta.identity:
+            # A primary admits only other nodes, so this node would not become a member by winning.
+            return "waits for a primary to add it to the cluster: it is not a member"
         gave_up = 0 < settings.give_up_after_ns <= now - self._core.led_ns
         return obstacle(settings, self._granted, gave_up=gave_up)
 

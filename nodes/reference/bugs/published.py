@@ -33,6 +33,7 @@ BUGS = (
                 'return "waits for a primary to add it to the cluster: its disk is new"',
                 "pass",
             ),
+            Edit("election.py", "record.members.get(settings.name) != self._core.meta.identity", "False"),
             Edit("election.py", "Failover.MANUAL and not", "Failover.MANUAL and core.may_vote and not"),
         ),
         where=Where(modes=(Mode.ASYNC, Mode.SEMI_SYNC), settings={"failover": "manual"}),

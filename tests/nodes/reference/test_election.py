@@ -1,5 +1,7 @@
 """Who gets a vote, and what is durable before it is given."""
 
+from dataclasses import replace
+
 import pytest
 
 from nodes.reference import effects as fx
@@ -164,6 +166,25 @@ def test_a_node_with_a_new_disk_does_not_stand_for_election() -> None:
     lone.node.tick(LATER)
     lone.drain(LATER)
     assert not lone.sent(ms.AskVote)
+
+
+@pytest.mark.parametrize("promoted", [True, False])
+@pytest.mark.parametrize(
+    ("own", "wins"), [({"n1": "n1"}, True), ({"n1": "another disk"}, False), ({}, False)]
+)
+def test_a_candidate_wins_only_if_the_newest_record_lists_its_disk(
+    own: dict[str, str], wins: bool, promoted: bool
+) -> None:
+    lone = Lone("n1", 101)
+    if promoted:
+        lone.node.request(1, {"op": "promote"}, LATER)
+    else:
+        lone.node.tick(LATER)
+    newest = ms.record_to_json(replace(record_of("n2", "n3", seq=9), members={"n2": "n2", "n3": "n3", **own}))
+    for trial in (True, False):
+        for peer in ("n2", "n3"):
+            lone.hear(peer, replace(grant(201, trial=trial, who=peer), record=newest), LATER)
+    assert isinstance(lone.node.role, Primary) is wins
 
 
 def test_a_new_primary_flushes_its_inherited_log_before_recording_its_epoch() -> None:

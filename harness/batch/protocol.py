@@ -16,7 +16,7 @@ from harness.api.contract import Mode
 from harness.api.protocol import ProtocolSearch
 from harness.batch import conclusion
 from harness.batch.records import Batch, JournalEntry
-from harness.batch.suite import PlannedRun, RecordingPolicy, Suite
+from harness.batch.suite import ListedRuns, PlannedRun, RecordingPolicy, Suite
 from harness.errors import UsageError
 from harness.history.record.batch_result import PROTOCOL, BatchResult, Section, TestCaseState
 from harness.scenario import assembly, scenario_file, yaml_document
@@ -30,6 +30,8 @@ SCHEDULES = 100
 
 LIMIT_S = 900.0
 """The time after which a search is stopped as hung."""
+
+_GROUP = "simulated"
 
 
 def searches(
@@ -85,6 +87,10 @@ class WithProtocol:
         self._required = [] if every else list(runs)
         self.suite, self._runs, self._every = suite, iter(runs if every else self._required), every
         self.scenarios = suite.scenarios or [each.scenario for each in self._required]
+        self.planned: dict[str, tuple[str, int]] = {
+            **(suite.planned if isinstance(suite, ListedRuns) else {}),
+            **({PROTOCOL: (_GROUP, len(self._required))} if self._required else {}),
+        }
         self._since_last = self._unfinished = 0
         self._reached: set[str] = set()
 
@@ -116,7 +122,7 @@ class WithProtocol:
         )
         if not (runs or self._required):
             return result
-        test_case = conclusion.conclude_test_case(PROTOCOL, runs, group="simulated")
+        test_case = conclusion.conclude_test_case(PROTOCOL, runs, group=_GROUP)
         if test_case.state is TestCaseState.PASSING and len(runs) < len(self._required):
             headline = f"only {len(runs)} of {plural(len(self._required), 'seed')} finished"
             test_case = replace(test_case, state=TestCaseState.NOT_RUN, headline=headline, example=None)

@@ -20,6 +20,7 @@ from harness.api import sharing
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
+from harness.batch.protocol import WithProtocol
 from harness.batch.records import NIGHTLY, Batch, BatchRecord
 from harness.batch.retention import KeepPolicy, Pruner
 from harness.batch.runner import Runner, RunnerSettings
@@ -79,7 +80,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         *defaults.outline,
     ):
         display.paragraph("", line)
-    planned = suite.planned if isinstance(suite, ListedRuns) else {}
+    planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
     record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     steps.provision((each.backend, each.nodes) for each in suite.scenarios)

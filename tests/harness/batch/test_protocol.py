@@ -99,3 +99,13 @@ def test_a_search_without_acknowledged_writes_is_inconclusive(
 def test_a_damaged_schedule_is_a_usage_error(acked: Acked) -> None:
     Path("x.schedule.json").write_text('{"system": 1}')
     assert "is not a valid schedule" in json.loads(acked("run", "x.schedule.json", "--json")[1])["error"]
+
+
+def test_check_lists_what_a_killed_verify_did_not_run(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(protocol.WithProtocol, "next", lambda *_: None)
+    acked(*VERIFY)
+    shutil.copytree("runs/latest", "killed", ignore=shutil.ignore_patterns("batch.json"))
+    code, out = acked("check", "killed", "--json")
+    states = {each["name"]: each["state"] for each in json.loads(out)["test_cases"]}
+    assert code == 2 and PROTOCOL in states
+    assert states == {each["name"]: each["state"] for each in saved()["test_cases"]}

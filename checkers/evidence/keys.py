@@ -110,7 +110,7 @@ def unanswered_transactions(run: RecordedRun) -> Iterator[Finding]:
         if each.outcome is Outcome.OK and answers_of(each) is None:
             yield inconclusive_finding(
                 f"operation {each.id}, a transaction, was acknowledged with {each.value!r:.200}; "
-                f"expected: its {len(each.args[0])} parts, each [what, key, answer]"
+                f"the reply must list its {len(each.args[0])} steps as [operation, key, result]"
             )
             return
 

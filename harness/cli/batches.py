@@ -83,9 +83,9 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
     record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
-    steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
     say(f"Starting {runs}, {jobs} at a time.", err=True)
+    steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     if resumed:
         directory, record = resumed
     else:

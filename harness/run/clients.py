@@ -30,7 +30,7 @@ FIRST_BACKOFF_S = 0.002
 LONGEST_BACKOFF_S = 0.05
 
 ASK_AGAIN_S = 0.001
-"""A worker that waits for other workers polls the generator again this long after any of them makes progress."""
+"""When a worker makes progress, blocked workers poll the generator again after this delay."""
 
 PINNED_EVERY = 4
 """A fault can pin clients to a node, so that they keep writing to it after a failover.

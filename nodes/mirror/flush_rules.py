@@ -1,8 +1,11 @@
 """Decides when the mirror's primary may let an application's flush return. This module does no I/O.
 
 The primary streams file changes to its peer (the secondary), which confirms them by sequence number (*position*).
-After connecting, the primary sends *repairs* to resynchronize the peer's copy, and then a *marker*. Confirmations
-unblock flushes only after the peer has flushed everything and confirmed the marker.
+A flush normally waits for that confirmation.
+
+A peer that has just connected may have outdated files, so the primary first sends *repairs* to update them. A
+*marker* message ends the repairs. The peer counts as a copy once it has flushed its files and confirmed the
+marker.
 
 A primary is *alone* while it lets flushes return without waiting for the peer. It must first record this at the
 *witness*, a third machine that arbitrates failover.

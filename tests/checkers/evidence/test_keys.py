@@ -37,5 +37,5 @@ def test_an_acknowledged_transaction_without_answers_keeps_only_its_writes(value
     (finding,) = unanswered_transactions(made.run())
     assert finding.title == (
         f"operation 0, a transaction, was acknowledged with {value!r}; "
-        "expected: its 2 parts, each [what, key, answer]"
+        "the reply must list its 2 steps as [operation, key, result]"
     )

@@ -55,7 +55,7 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
     scenario, state = recording.scenario, recording.state or RunState()
     if state.skipped is not None:
         return unchecked_result(scenario, state, Verdict.INCONCLUSIVE)
-    if state.stranger or not recording.has_history:
+    if state.port_conflict or not recording.has_history:
         return unchecked_result(scenario, state, Verdict.ERROR if state.error else Verdict.INCONCLUSIVE)
     name, limits = recording.system.name, limits or Limits()
     killed = not live and not (recording.directory / RESULTS_FILE).exists()

@@ -184,7 +184,7 @@ def is_uneventful(run: JournalEntry) -> bool:
     return (
         summary.verdict in (Verdict.PASSED, Verdict.INCONCLUSIVE)
         and not unexplained
-        and not summary.first_try
+        and not summary.first_attempt
     )
 
 

@@ -47,7 +47,7 @@ class Retries:
         self._first_tries.add(task)
         task.add_done_callback(self._first_tries.discard)
         entry = await task
-        if (first := first_try(entry, directory)) is None:
+        if (first := first_attempt(entry, directory)) is None:
             return entry
         async with self.alone if first.starved or math.isinf(self._budget.left_s) else asyncio.Lock():
             if self.alone.locked() and self._first_tries:
@@ -59,7 +59,7 @@ class Retries:
             return combine(entry, first, await self._executor.make(planned, again, self._budget.left_s))
 
 
-def first_try(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
+def first_attempt(entry: JournalEntry, directory: Path) -> FirstAttempt | None:
     """Return a summary of the first attempt if the run should be retried, and otherwise None."""
     run = entry.summary
     if run.verdict not in (Verdict.INCONCLUSIVE, Verdict.ERROR) or run.skipped or run.interrupted:
@@ -88,7 +88,7 @@ def combine(entry: JournalEntry, first: FirstAttempt, second: JournalEntry) -> J
     run = second.summary
     if (run.interrupted or (run.skipped and run.applies)) and run.verdict is not Verdict.FAILED:
         return entry
-    summary = replace(run, first_try=first, flaky=run.verdict is Verdict.PASSED)
+    summary = replace(run, first_attempt=first, flaky=run.verdict is Verdict.PASSED)
     return replace(second, started=entry.started, seconds=entry.seconds + second.seconds, summary=summary)
 
 

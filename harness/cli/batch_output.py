@@ -199,7 +199,7 @@ def _test_case(test_case: TestCaseResult, result: BatchResult) -> Iterator[_Fiel
         failed = [each for each in run.causes if each.verdict is Verdict.FAILED]
         if not explanation or explanation.lost:
             yield from (("also", each.title) for each in failed[1:] if each.checker != overview.EXPECTATIONS)
-        yield "retry", summary_text.first_try(run.first_try) if run.first_try else ""
+        yield "retry", summary_text.first_attempt(run.first_attempt) if run.first_attempt else ""
 
 
 def _commands(
@@ -226,7 +226,11 @@ def _details(result: BatchResult) -> Iterator[Section]:
     runs = overview.examples(result.test_cases)
     yield Section(
         "Retries",
-        tuple(f"{run.name}: {summary_text.first_try(run.first_try)}" for run in runs if run.first_try),
+        tuple(
+            f"{run.name}: {summary_text.first_attempt(run.first_attempt)}"
+            for run in runs
+            if run.first_attempt
+        ),
     )
     yield Section(batch_text.ANSWER, result.answer.sentences if result.answer else ())
     yield Section("Summary", (result.headline, result.about))

@@ -115,7 +115,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool
             display.paragraph(*found.groups())
         else:
             display.say(line)
-    unchecked = result.skipped is None and not result.checks and not (run.state and run.state.stranger)
+    unchecked = result.skipped is None and not result.checks and not (run.state and run.state.port_conflict)
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
         display.say(f"  not checked; {check_hint(run)}")
     state = TestCaseState.of(result.verdict)

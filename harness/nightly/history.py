@@ -151,7 +151,7 @@ def new_seeds(nightly_run: str, test_case: str) -> Iterator[int]:
 
 def lost_in(run: JournalEntry) -> int:
     """Return the number of writes lost in a run and its retry, or 0 if the run has a deliberately planted bug."""
-    first = run.summary.first_try
+    first = run.summary.first_attempt
     return 0 if run.expects_violation else (run.summary.lost or 0) + ((first.lost or 0) if first else 0)
 
 

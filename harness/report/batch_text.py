@@ -207,8 +207,8 @@ def _finding(finding: BatchFinding, directory: Path, home: Path) -> Iterator[str
 def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> str:
     test_case, run = test_cases[0], test_cases[0].example
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
-    if run and run.first_try:
-        text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_try(run.first_try)
+    if run and run.first_attempt:
+        text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
     kept = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
     return (
         f"{overview.first_names([each.name for each in test_cases])}: {test_case.state.outcome}: {text}{kept}"

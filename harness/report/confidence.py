@@ -33,7 +33,7 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
     writes, lost = sum(run.looked_for for run in counted), sum(run.lost or 0 for run in counted)
     failovers = sum(run.failovers for run in counted)
     tally = f"{lost:,} of {writes:,} writes lost" + f" over {plural(failovers, 'failover')}" * bool(failovers)
-    lost_at_first = sum(run.first_try.lost or 0 for run in runs if run.first_try)
+    lost_at_first = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
     clean = not lost and not lost_at_first and not any(run.verdict is Verdict.FAILED for run in runs)
     sentence, weaknesses = None, []
     if clean and failovers >= FEWEST_FAILOVERS:

@@ -54,9 +54,9 @@ def _of_test_case(test_case: TestCaseResult) -> ET.Element:
         details,
         seconds=test_case.seconds,
     )
-    if test_case.state is TestCaseState.FLAKY and run and (first := run.first_try):
+    if test_case.state is TestCaseState.FLAKY and run and (first := run.first_attempt):
         tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
-        element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_try(first)))
+        element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_attempt(first)))
     return element
 
 

@@ -81,7 +81,7 @@ def _engine() -> jinja2.Environment:
         plural=plural,
         brief=brief,
         script_hash=_script_hash,
-        first_try=summary_text.first_try,
+        first_attempt=summary_text.first_attempt,
     )
     return engine
 

@@ -108,7 +108,7 @@ def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
             yield f"  Checks ({outcome}): {', '.join(names)}"
 
 
-def first_try(first: FirstAttempt) -> str:
+def first_attempt(first: FirstAttempt) -> str:
     """Explain in one line why a run was retried."""
     host = f" The host was busy: {first.starved}." if first.starved else ""
     return f"The first attempt's verdict was {first.verdict}: {brief(first.why).rstrip('.')}.{host}"

@@ -97,7 +97,7 @@ class RunContext:
                 disk_mb=assembly.disk_mb(self.scenario, self.system),
                 needs=None if steering else capabilities.needed(self.plan + self.final_plan, self.system),
                 ports=self.system.ports,
-                on_port_conflict=self._on_stranger,
+                on_port_conflict=self._on_port_conflict,
                 on_line=self._on_line if plugins.implements(self.system, System.report) else None,
                 on_unexpected_exit=self._on_unexpected_exit,
                 on_action=self._on_action,
@@ -237,6 +237,6 @@ class RunContext:
         if self.started.is_set() and not self.simulated:  # an exit during startup is reported as an error
             self.observer.on_warning(unexpected_exit.description)
 
-    def _on_stranger(self, message: str) -> None:
-        self.state.error, self.state.stranger = self.mask.text(message), True
+    def _on_port_conflict(self, message: str) -> None:
+        self.state.error, self.state.port_conflict = self.mask.text(message), True
         self.aborted.set()

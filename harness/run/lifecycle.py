@@ -161,7 +161,7 @@ async def _recorded_phases(run: RunContext, stack: contextlib.ExitStack) -> None
     finally:
         with _recording_errors(run):
             await phases.heal(run)
-    if run.state.started_ns is not None and not run.state.stranger:
+    if run.state.started_ns is not None and not run.state.port_conflict:
         await _recover_and_read(run)
         with _recording_errors(run):
             if run.final_plan and await _passes_so_far(run):

@@ -87,7 +87,7 @@ async def _start(run: RunContext) -> None:
                 unexpected_exit.description for unexpected_exit in run.state.unexpected_exits
             )
             why = unexpected_exits if isinstance(error, Interrupted) else str(error)
-            if not unexpected_exits and not run.state.stranger:
+            if not unexpected_exits and not run.state.port_conflict:
                 why += await describe_status_errors(system, run.nodes)
             raise NodeError(f"{system.name} did not come up: {why}; logs: {run.directory / LOGS}") from error
     try:

@@ -49,7 +49,7 @@ class RunState(Struct, kw_only=True):
     interrupted: bool = False
     cut_short: bool = False
     error: str | None = None
-    stranger: bool = False
+    port_conflict: bool = False
     """True if an unrelated server took a node's port, so the history may contain answers from that server."""
     blocked: bool = False
     """True if the run was ended because the adapter blocked the event loop."""

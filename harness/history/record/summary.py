@@ -125,7 +125,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     unexpected_exits: tuple[UnexpectedExit, ...] = ()
     seconds: float
     directory: str | None
-    first_try: FirstAttempt | None = None
+    first_attempt: FirstAttempt | None = None
     flaky: bool = False
     """True if the first attempt reached no verdict and the retry passed."""
 

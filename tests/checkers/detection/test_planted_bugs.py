@@ -78,4 +78,4 @@ def test_an_early_acknowledgement_is_found_on_real_processes(tmp_path: Path) -> 
     test_cases = Path(result.directory, "test_cases")
     assert Path(result.directory, hunt.example.directory, "results.json").is_file()
     assert not any(test_cases.glob(f"{hunt.name}-seed-*")), "the rehearsals leave no files"
-    assert correct.example.first_try or not correct.example.directory
+    assert correct.example.first_attempt or not correct.example.directory

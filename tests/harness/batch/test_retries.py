@@ -42,7 +42,7 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(
         "doubtful": ("inconclusive", Verdict.INCONCLUSIVE),
     }
     result = work(tmp_path, *wanted)
-    first = {test_case.name: test_case.example.first_try for test_case in result.test_cases}
+    first = {test_case.name: test_case.example.first_attempt for test_case in result.test_cases}
     found = {
         test_case.name: (test_case.state, first[test_case.name] and first[test_case.name].verdict)
         for test_case in result.test_cases
@@ -51,7 +51,7 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(
     again = sorted(path.parent.name for path in tmp_path.glob("test_cases/*-again/results.json"))
     assert again == ["doubtful-again", "starved-always-again", "starved-crash-again", "starved-once-again"]
     assert (tmp_path / first["starved-once"].directory / "results.json").is_file()
-    description = summary_text.first_try(first["starved-crash"])
+    description = summary_text.first_attempt(first["starved-crash"])
     assert (
         "ended as error: " in description
         and "RuntimeError: no answer in time. The host was busy" in description
@@ -61,9 +61,9 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(
 
 
 def test_neither_a_simulation_nor_a_generated_seed_on_an_idle_host_is_retried(tmp_path: Path) -> None:
-    assert retries.first_try(inconclusive_entry(), tmp_path)
-    assert not retries.first_try(inconclusive_entry("sim"), tmp_path)
-    assert not retries.first_try(replace(inconclusive_entry(), generated=True), tmp_path)
+    assert retries.first_attempt(inconclusive_entry(), tmp_path)
+    assert not retries.first_attempt(inconclusive_entry("sim"), tmp_path)
+    assert not retries.first_attempt(replace(inconclusive_entry(), generated=True), tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -135,13 +135,13 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))
     summary = replace(summarize(result, directory=None), backend="local")
-    first = retries.first_try(replace(inconclusive_entry(), summary=summary), tmp_path)
+    first = retries.first_attempt(replace(inconclusive_entry(), summary=summary), tmp_path)
     assert first.why == "promote went wrong"
     assert ("0.50 s late" in (first.starved or "")) is reported
-    assert ("busy" in summary_text.first_try(first)) is reported
+    assert ("busy" in summary_text.first_attempt(first)) is reported
 
 
 @pytest.mark.parametrize("permitted,again", [(3, True), (2, False)])
 def test_a_run_with_an_unexplained_loss_is_not_retried(tmp_path: Path, permitted: int, again: bool) -> None:
-    first = retries.first_try(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
+    first = retries.first_attempt(inconclusive_entry(lost=3, permitted=permitted), tmp_path)
     assert (first and first.lost) == (3 if again else None)

@@ -55,7 +55,7 @@ def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> 
 def test_a_run_that_hangs_is_killed_with_all_it_started_and_gets_no_retry(tmp_path: Path) -> None:
     (test_case,) = work(tmp_path, planned("hang", limit_s=2)).test_cases
     assert (test_case.state, test_case.headline) == ("error", "the run did not finish within 2 s")
-    assert test_case.example.first_try is None
+    assert test_case.example.first_attempt is None
     grandchild = int((tmp_path / "test_cases" / "hang" / "grandchild").read_text())
     wait_until(lambda: not alive(grandchild), "the grandchild is gone", 10)
 
@@ -79,7 +79,7 @@ def test_a_skipped_run_starts_no_process(tmp_path: Path) -> None:
 def test_a_run_that_cannot_start_does_not_stop_the_other_runs(tmp_path: Path) -> None:
     (tmp_path / "test_cases" / "passed.stdout").mkdir(parents=True)
     passed, failed = work(tmp_path, "passed", "failed", jobs=1).test_cases
-    assert "passed.stdout: cannot be written: Is a directory" in passed.example.first_try.why
+    assert "passed.stdout: cannot be written: Is a directory" in passed.example.first_attempt.why
     assert failed.state == "failing"
 
 

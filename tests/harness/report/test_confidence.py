@@ -62,7 +62,7 @@ def test_too_little_evidence_gives_a_reason_and_no_bound(runs, weakness):
         run(lost=1, verdict=Verdict.INCONCLUSIVE),
         run(lost=1, backend="sim", failovers=1),
         run(verdict=Verdict.FAILED),
-        replace(run(), first_try=FirstAttempt(verdict=Verdict.ERROR, why="", lost=1, directory="")),
+        replace(run(), first_attempt=FirstAttempt(verdict=Verdict.ERROR, why="", lost=1, directory="")),
     ],
 )
 def test_one_run_with_a_loss_or_violation_rules_out_the_bound(other):

@@ -14,7 +14,7 @@ CLOSE_S = 5.0
 """How long tasks and threads may take to end when their event loop closes."""
 
 MOST_THREADS = 4096
-"""The limit for `asyncio.to_thread`. With Python's small default, calls to a paused server block the rest."""
+"""The number of threads for `asyncio.to_thread`. Calls to a paused server could occupy all of a small pool."""
 
 stuck: list[object] = []
 """The cleanup tasks that `run_and_close` gave up waiting for. If there are any, Python would hang on exit."""

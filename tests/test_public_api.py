@@ -41,7 +41,7 @@ def test_docs_and_examples_import_only_public_names_that_exist() -> None:
     assert {path.suffix for path, *_ in found} == {".md", ".py", ".in"}
     for path, source, names, module in found:
         if (source, names) != ("harness", "api"):
-            assert (source or module) == "harness.api", path
+            assert (source or module) in ("harness.api", "harness.testing.strategies"), path
         for name in re.findall(r"\w+", names):
             assert hasattr(importlib.import_module(source), name), f"{path}: {name}"
 

@@ -207,7 +207,7 @@ class Acked:
     options: Sequence[str]
     """Further options of `acked run`."""
     discarded: list[FinishedRun] = field(default_factory=list)
-    """The runs of generated plans whose preconditions were not met, such as a fault that took effect."""
+    """The runs of generated plans that tested nothing, for example because no fault took effect."""
     _children: list[_Child] = field(default_factory=list)
     _clusters: list[LiveCluster] = field(default_factory=list)
     _examples: dict[str, _Child] = field(default_factory=dict)

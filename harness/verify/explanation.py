@@ -315,7 +315,7 @@ def snippet(cluster: Scenario, fix: Fix, stem: str, caveats: Iterable[str]) -> S
     """Return a configuration file with the fix. Its comments list the `caveats` and say how to apply the fix."""
     procedure = _system(cluster).procedure(fix)
     comments = [line for caveat in caveats for line in _wrap(caveat)]
-    comments.append("Follow these steps in order, and stop if one fails. This file alone is not enough.")
+    comments.append("Follow these steps in order, and stop if one fails. Do not just append this file.")
     for number, (sentence, *typed) in enumerate(procedure.steps, 1):
         comments += (*_wrap(f"{number}. {sentence}"), *(f"       {line}" for line in typed))
     comments += (line for sentence in procedure.afterwards for line in _wrap(f"Afterwards: {sentence}"))

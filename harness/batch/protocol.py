@@ -55,6 +55,8 @@ def replay(path: Path, changes: Sequence[Override]) -> PlannedRun:
         search = msgspec.json.decode(yaml_document.read_text(path), type=ProtocolSearch)
     except msgspec.DecodeError as error:
         raise UsageError(f"{path} is not a valid schedule: {error}") from error
+    if search.replay is None:
+        raise UsageError(f"{path} is not a valid schedule: the field `replay` is missing")
     for change in changes:
         if change.path[0] != "settings":
             raise UsageError(f"{change.label}: only the settings of a schedule can be changed")

@@ -96,8 +96,9 @@ def test_a_search_without_acknowledged_writes_is_inconclusive(
     assert code == 2 and "no write was acknowledged" in out
 
 
-def test_a_damaged_schedule_is_a_usage_error(acked: Acked) -> None:
-    Path("x.schedule.json").write_text('{"system": 1}')
+@pytest.mark.parametrize("text", ['{"system": 1}', '{"system": "reference", "mode": "quorum"}'])
+def test_a_damaged_schedule_is_a_usage_error(acked: Acked, text: str) -> None:
+    Path("x.schedule.json").write_text(text)
     assert "is not a valid schedule" in json.loads(acked("run", "x.schedule.json", "--json")[1])["error"]
 
 

@@ -32,6 +32,7 @@ SENTENCES = {
     Action.BURST: "Send a burst of requests to {nodes}.",
     Action.QUIET: "Send no writes for {ms} ms.",
 }
+_ROLES = ("primary", "replicas", "all", "self", "peer", "others")
 _EVENTS = {
     "elected": "{node} becomes the primary of epoch {epoch} with {log_offset} entries.",
     "truncated": "{node} truncates entries {first} to {last}.",
@@ -95,6 +96,8 @@ class Execution:
         cluster.on_step = self._on_step
         cluster.slow_messages, cluster.slow_flushes = self.schedule.slow_messages, self.schedule.slow_flushes
         for fault in self.schedule.faults:
+            if unknown := set(fault.target.split("+")).difference(cluster.names, _ROLES):
+                raise ValueError(f"the fault at {fault.at_ms} ms has the unknown target {min(unknown)!r}")
             cluster.at(max(cluster.now, fault.at_ms * MS), None, self._arm, fault)
         self._send_requests()
         cluster.run(max(0, self.schedule.end_ms * MS - cluster.now))

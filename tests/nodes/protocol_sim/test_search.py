@@ -118,3 +118,8 @@ def test_generated_schedules_keep_the_given_settings() -> None:
             3,
             0,
         )
+
+
+def test_a_fault_with_an_unknown_target_is_an_error() -> None:
+    with pytest.raises(ValueError, match="unknown target 'primry'"):
+        run_faults(Fault(at_ms=300, action=Action.KILL, target="primry", for_ms=100))

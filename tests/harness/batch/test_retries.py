@@ -53,7 +53,7 @@ def test_only_a_run_without_a_verdict_is_retried_and_both_attempts_are_reported(
     assert (tmp_path / first["starved-once"].directory / "results.json").is_file()
     description = summary_text.first_attempt(first["starved-crash"])
     assert (
-        "ended as error: " in description
+        "verdict was error: " in description
         and "RuntimeError: no answer in time. The host was busy" in description
     )
     page = batch_report.render(result, None, ())

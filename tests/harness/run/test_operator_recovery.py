@@ -72,7 +72,7 @@ def test_an_operator_promotes_the_most_advanced_node(tmp_path: Path, mode: Mode,
 def test_the_page_reports_the_promotion_by_the_operator(tmp_path: Path) -> None:
     simulate(tmp_path, *lose("n1", "n2"))
     page = run_page.write_run(Recording(tmp_path / "run")).read_text()
-    assert "An election needs: a majority (2 of 3 nodes)" in page
+    assert "An election requires: a majority (2 of 3 nodes)" in page
     assert "An operator compared the logs of n1, n2, n3, and promoted n3 at" in page
 
 

@@ -102,7 +102,7 @@ def test_clients_run_the_planted_code(tmp_path: Path) -> None:
 def test_every_page_of_a_run_names_the_planted_bug(tmp_path: Path) -> None:
     result = run(tmp_path, BUGS["half-is-a-quorum"])
     name = "reference with the planted bug half-is-a-quorum"
-    assert name in "".join(summary_text.lines(result))
+    assert name in summary_text.subject(result)
     assert summary.summarize(result, directory=None).system == name
     assert name in run_page.write_run(Recording(tmp_path)).read_text()
 

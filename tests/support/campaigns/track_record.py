@@ -64,9 +64,9 @@ class KnownIssueScenario(Struct, frozen=True, kw_only=True):
 
 
 class KnownIssueOutcome(TestCaseResult, frozen=True, kw_only=True):
-    """The result for one known issue, which passes if it was reproduced as documented. `row` has the `COLUMNS`."""
+    """The result for one known issue, which passes if it was reproduced. `table_row` has the `COLUMNS`."""
 
-    row: Mapping[str, str]
+    table_row: Mapping[str, str]
 
 
 class TrackRecord(BatchResult, frozen=True, kw_only=True):
@@ -114,7 +114,7 @@ class TrackRecordRuns:
         agreed = sum(test_case.state is TestCaseState.PASSING for test_case in counted)
         result = conclusion.conclude_batch(batch, test_cases)
         headline = f"{agreed} of {plural(len(counted), 'case')} came out as documented"
-        rows = tuple(tuple(test_case.row.values()) for test_case in test_cases)
+        rows = tuple(tuple(test_case.table_row.values()) for test_case in test_cases)
         result = replace(
             result,
             verdict=conclusion.conclude_batch(batch, counted).verdict,
@@ -173,7 +173,7 @@ class TrackRecordRuns:
             alike=sum(len(tries) for each, tries in states if each is state),
             seconds=round(sum(run.seconds for run in runs), 1),
             example=example,
-            row=row,
+            table_row=row,
         )
 
 

@@ -51,7 +51,7 @@ def _lines(result: TrackRecord) -> Iterator[str]:
             else known_issue.name
         )
         about = _escaped(f"Settings: {known.setting}. Faults: {known.fault}.")
-        values = (_escaped(known_issue.row[column]) for column in _SHOWN)
+        values = (_escaped(known_issue.table_row[column]) for column in _SHOWN)
         yield f"| {name}. {about} ([source]({known.source})) | {' | '.join(values)} |"
 
 

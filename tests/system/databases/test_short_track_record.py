@@ -44,7 +44,7 @@ def test_mysql_from_conda_forge_loses_writes_after_its_timeout_and_refuses_a_mis
         (tmp_path / "my.cnf").write_text("[mysqld]\nloose-of_a_plugin = a\ndatdir = /made-up")
         verify = [sys.executable, "-m", "harness", "verify", "--system", "mysql", "--config", "my.cnf"]
         refused = subprocess.run(verify, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (test_case["example"]["verdict"], test_case["row"]["version"]) == ("failed", "8.4.2")
+    assert (test_case["example"]["verdict"], test_case["table_row"]["version"]) == ("failed", "8.4.2")
     assert refused.stderr.startswith(
         "acked: my.cnf:3: the server rejects this configuration: unknown variable 'datdir'. Acked ran mysql 8.4.2."
     )

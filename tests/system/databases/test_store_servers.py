@@ -171,7 +171,7 @@ def test_a_short_count_from_wait_is_an_unknown_outcome(tmp_path):
 def test_version_origin_and_hash_of_a_packaged_server_are_in_the_record_the_summary_and_the_page(tmp_path):
     version = re.search(r"v=(\S+)", subprocess.check_output(["redis-server", "--version"], text=True))[1]
     (tmp_path / "s.yaml").write_text("{name: s, system: redis, mode: async, nodes: 1, time_limit_s: 1}")
-    command = [sys.executable, "-m", "harness", "run", tmp_path / "s.yaml", "--results", tmp_path]
+    command = [sys.executable, "-m", "harness", "run", "-v", tmp_path / "s.yaml", "--results", tmp_path]
     sha256 = hashlib.sha256(Path(shutil.which("redis-server")).read_bytes()).hexdigest()
     for text in (subprocess.check_output(command, text=True), (tmp_path / "latest/report.html").read_text()):
         assert all(part in text for part in (f"redis {version}", "the Debian package redis-", sha256[:12]))

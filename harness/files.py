@@ -197,6 +197,11 @@ class Scratch:
         os.close(self._lock)
 
 
+def is_own(directory: Path) -> bool:
+    """Return whether a directory contains Acked's results or temporary files."""
+    return directory.name.startswith(_PREFIX) or (directory / FILE).exists()
+
+
 def temporary_directory() -> str:
     """Return the system's temporary directory. Raises MissingError if it cannot be written."""
     try:

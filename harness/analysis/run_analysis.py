@@ -78,7 +78,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
     return RunResult(
         name=scenario.name,
         verdict=verdict,
-        mode=scenario.mode,
+        mode=scenario.mode_name,
         seed=scenario.seed,
         guarantee=scenario.guarantee,
         backend=scenario.backend,
@@ -186,8 +186,9 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
         crash=preconditions.describe_crash(run, measured.acknowledged),
     )
     checks = [precondition_check]
+    installed = state.installed if state else checking.third_party()
     for check in checking.run_checkers(
-        run, scenario.checkers, state.installed if state else checking.third_party()
+        run, scenario.checkers, installed, only_durability=bool(scenario.compose)
     ):
         earlier = early.get(check.checker, check)
         checks.append(earlier if earlier.verdict is Verdict.FAILED or not check.applies else check)

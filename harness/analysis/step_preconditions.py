@@ -187,6 +187,27 @@ def _successor(window: _Window) -> PreconditionResult:
     return window.counted(text, count)
 
 
+def _replaced(window: _Window) -> PreconditionResult:
+    """Check that another node has become the primary, in a later epoch than the old primary ever had.
+
+    If `count` is 0, a failover is required only if the old primary acknowledged a write in the window. Otherwise
+    the system may be correct to wait for that primary, and the scenario is not applicable.
+    """
+    earlier = (each for each in window.observed.samples if each.at_ns <= window.until_ns)
+    last_epoch = max((each.epoch for each in earlier if each.node in window.nodes), default=0)
+    if new := next(
+        (each for each in window.samples if each.role is Role.PRIMARY and each.epoch > last_epoch), None
+    ):
+        return window.fact(
+            f"{new.node} replaced {window.who} {window.seconds(new.at_ns):.1f} s {window.when}", met=True
+        )
+    if not window.precondition.count and not window.acknowledged():
+        text = "the primary acknowledged no write without its replicas, and no replica replaced it"
+        return replace(window.fact(text, met=False), applies=False)
+    waited = f"in the {window.seconds(window.until_ns):.0f} s {window.when}"
+    return window.fact(f"no failover happened {waited}; --failover-timeout sets the wait", met=False)
+
+
 def _tried(window: _Window) -> PreconditionResult:
     writes = [
         write
@@ -311,6 +332,7 @@ _EVALUATORS: Mapping[PreconditionKind, Callable[[_Window], PreconditionResult]] 
     PreconditionKind.WRITING: _writing,
     PreconditionKind.TRIED: _tried,
     PreconditionKind.SUCCESSOR: _successor,
+    PreconditionKind.REPLACED: _replaced,
     PreconditionKind.RETURNED: _returned,
     PreconditionKind.RAN: _ran,
     PreconditionKind.CAUGHT_UP: _caught_up,

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from harness.api.compose import Compose
 from harness.api.machine import Check, Cluster, ClusterConfig
 from harness.api.planning import DefaultMatrix
 from harness.plugins import Plugin
@@ -107,6 +108,10 @@ class Backend(Plugin):
 
     def on_hosts(self, hosts: Hosts) -> "Backend":
         """Return a backend that runs on these hosts. A cluster of n nodes uses the first n hosts."""
+        raise NotImplementedError
+
+    def for_deployment(self, deployment: Compose) -> "Backend":
+        """Return a backend that runs the containers of a Compose file."""
         raise NotImplementedError
 
     async def clean_up(self) -> Mapping[str, str]:

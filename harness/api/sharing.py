@@ -22,8 +22,8 @@ def share() -> Iterator[None]:
     if is_on():
         yield
         return
-    with Scratch() as directory:
-        os.environ[_DIRECTORY] = str(directory)
+    with Scratch() as path:
+        os.environ[_DIRECTORY] = str(path)
         try:
             yield
         finally:
@@ -33,6 +33,11 @@ def share() -> Iterator[None]:
 def is_on() -> bool:
     """Return whether sharing is enabled, so that other runs can use the values that this run stores."""
     return _DIRECTORY in os.environ
+
+
+def directory() -> Path:
+    """Return the directory that the runs share, for values that are too large for memory. Sharing must be on."""
+    return Path(os.environ[_DIRECTORY])
 
 
 def recall(key: str) -> bytes | None:
@@ -53,4 +58,4 @@ def keep(key: str, value: bytes) -> bytes:
 
 
 def _file(key: str) -> Path:
-    return Path(os.environ[_DIRECTORY], hashlib.sha256(key.encode()).hexdigest())
+    return directory() / hashlib.sha256(key.encode()).hexdigest()

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness.api.capabilities import Killable, NamedProcesses
 from harness.api.clients import RoutedClient
+from harness.api.compose import Compose
 from harness.api.configuration import Configuration, Deployment, Fix, Procedure, Risk, ServerSetting
 from harness.api.contract import Contract, Mode
 from harness.api.events import NodeEvent
@@ -53,6 +54,10 @@ class SystemConfig(Struct, frozen=True, kw_only=True):
     """Use this seed for any random choice."""
     configuration: Configuration | None = None
     """The user's own configuration. Only a `ConfigurableSystem` receives one."""
+    compose: Compose | None = None
+    """The user's own deployment. Only the system `compose` receives one."""
+    ready_s: float = 60.0
+    """How long the system may take to start."""
 
 
 class Role(enum.StrEnum):
@@ -458,6 +463,14 @@ class ConfigurableSystem(System):
     @abstractmethod
     def procedure(self, fix: Fix) -> Procedure:
         """Return the steps that change the current settings to the settings in `fix`."""
+
+
+class DeployedSystem(System):
+    """An adapter for a deployment whose nodes are not known until it has been started once."""
+
+    @abstractmethod
+    async def discover(self) -> tuple[Compose, Sequence[str]]:
+        """Return `SystemConfig.compose` with the role of each container, and lines that describe the roles."""
 
 
 async def set_up(system: System, cluster: Cluster) -> None:

@@ -20,7 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api import Capability, Cluster, ClusterConfig
+from harness.api import Capability, Cluster, ClusterConfig, WipeableDisk
 from harness.api.backend import Backend, Host, Hosts
 from harness.api.machine import require
 from harness.api.system import set_up
@@ -149,7 +149,7 @@ class _MachineTrial:
             return BackendSupport(False, f"{scenario.system} cannot be simulated")
         if scenario and self.backend.no_shell:
             return BackendSupport(False, self.backend.no_shell)
-        if not self._remote and build not in self._refusals:
+        if not (self._remote or self.backend.no_shell) and build not in self._refusals:
             self._refusals[build] = (
                 await self._start(scenario) if self._may_start else _find_missing_servers(scenario)
             )
@@ -223,6 +223,8 @@ def fit(fuzz_target: FuzzTarget, named: Collection[str] = ()) -> FuzzTarget:
     fuzz_target = replace(
         fuzz_target, lacking=tuple(sorted(name for name in subjects if answers[name].works is False))
     )
+    if sample.compose and not named:  # a random plan could destroy every copy of a write
+        fuzz_target = replace(fuzz_target, lacking=(*fuzz_target.lacking, WipeableDisk.__name__))
     if impossible := [name for name in named if name not in fault_steps.possible(fuzz_target.lacking)]:
         raise UsageError(
             f"--fault {impossible[0]}: the {backend} backend cannot inject this fault on this host"

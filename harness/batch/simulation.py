@@ -96,7 +96,7 @@ def unchecked_result(
     return RunResult(
         name=scenario.name,
         verdict=Verdict.ERROR if error else Verdict.INCONCLUSIVE,
-        mode=scenario.mode,
+        mode=scenario.mode_name,
         seed=scenario.seed,
         skipped=skipped and mask.text(skipped),
         applies=not scenario.does_not_apply,

@@ -119,7 +119,9 @@ class ListedRuns(Generic[RunT]):
             raise UsageError(f"two runs would be named {clash}: rename one of the scenarios")
         self.scenarios = [each.scenario for each in self.runs]
         counts = Counter(each.test_case for each in self.runs)
-        self.planned = {each.test_case: (each.scenario.mode, counts[each.test_case]) for each in self.runs}
+        self.planned = {
+            each.test_case: (each.scenario.mode_name, counts[each.test_case]) for each in self.runs
+        }
         self._waiting = list(self.runs)
         self._until_failed = until_failed
 

@@ -2,7 +2,7 @@
 
 import functools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Hosts
+from harness.api.compose import COMPOSE
 from harness.cli import options
 from harness.cli.options import FILE
 from harness.errors import UsageError
@@ -76,7 +77,7 @@ class BatchOptions(NamedTuple):
     system: str | None
     backends: tuple[str, ...]
     changes: tuple[Override, ...]
-    """The scenario overrides from `--config` and `--set`."""
+    """The scenario overrides from `--config`, `--set` and the options for a Compose file."""
     hosts: HostOptions | None
     jobs: int | None
     scheduler: str | None
@@ -111,14 +112,23 @@ class BatchOptions(NamedTuple):
 
     @property
     def configured(self) -> bool:
-        """Whether the user supplied a server configuration, with `--config` or `--set`."""
-        return any(each.path[0] == "config" for each in self.changes)
+        """Whether the user supplied a server configuration or a Compose file."""
+        return any(each.path[0] in ("config", COMPOSE) for each in self.changes)
 
 
 def _budget(text: str) -> int:
     if not (seconds := duration_s(text)):
         raise ValueError("the budget must be more than 0")
     return seconds
+
+
+def _pop_compose_options(values: dict[str, Any]) -> Iterator[Override]:
+    for option in click.get_current_context().command.params:
+        if (name := option.name or "").startswith("compose_") and (value := values.pop(name)) not in (
+            None,
+            (),
+        ):
+            yield overrides.of_value(option.opts[0], name.replace("_", ".", 1), value)
 
 
 def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
@@ -181,7 +191,9 @@ def add(*, results: str = "runs") -> Callable[[Callback], Callback]:
         def with_options(*, assignments: tuple[str, ...], **others: Any) -> int:
             files = others.pop("config_files", None)  # Only some commands have `options.config`.
             config = [overrides.of_value("--config", "config", files)] if files else []
-            others["changes"] = (*config, *map(overrides.of_set, assignments))
+            if deployment := tuple(_pop_compose_options(others)):
+                others.update(system=others["system"] or COMPOSE, backends=others["backends"] or [COMPOSE])
+            others["changes"] = (*config, *deployment, *map(overrides.of_set, assignments))
             others["system"] = others["system"] and plugins.resolve_path(others["system"], Path())
             others["backends"] = tuple(dict.fromkeys(others["backends"]))
             return command(batch=BatchOptions(*map(others.pop, BatchOptions._fields)), **others)

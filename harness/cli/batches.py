@@ -28,7 +28,7 @@ from harness.batch.suite import ListedRuns, Suite
 from harness.batch.workers import DaskWorkers
 from harness.cli import batch_output, options, steps
 from harness.cli.batch_options import BatchOptions
-from harness.cli.display import Display, print_json, say
+from harness.cli.display import Display, print_json, say, short_path
 from harness.cli.progress import BatchProgress
 from harness.errors import UsageError
 from harness.files import hold
@@ -132,7 +132,10 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
 
     Returns an empty tuple if the scenario has no server configuration or already contains the effective settings.
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
+    For a Compose file, start the deployment instead, and return overrides with the role of each container.
     """
+    if scenario.compose:
+        return _inspect_deployment(replace(scenario, compose=scenario.compose.export_url()), chosen)
     if scenario.config is None or scenario.config.answers:
         return ()
     hosts = chosen.hosts.hosts if chosen.hosts and assembly.runs_on_hosts(scenario.backend) else None
@@ -143,10 +146,26 @@ def ask_server(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]
         return (overrides.of_value("--config", "config", server_settings.ask(scenario, hosts, directory)),)
 
 
-def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
-    """Read the effective settings of a server that is started with the `--config` files.
+def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Override, ...]:
+    click.get_current_context().with_resource(sharing.share())
+    if scenario.compose and scenario.compose.others is None:
+        say(
+            f"Starting {short_path(Path(scenario.compose.files[0]))} once, to find its database nodes.",
+            err=True,
+        )
+        with trial_directory(chosen.results) as directory:
+            compose, lines = server_settings.discover(scenario, directory)
+        for line in lines:
+            Display(stderr=chosen.as_json).paragraph("", line)
+        scenario = replace(scenario, compose=compose)
+    implied = ("compose", "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
+    return tuple(overrides.of_value("--compose", name, getattr(scenario, name)) for name in implied)
 
-    Returns `chosen` and a scenario, both updated with those settings. Without `--config`, the scenario is None.
+
+def with_server_settings(chosen: BatchOptions, **fields: str | int) -> tuple[BatchOptions, Scenario | None]:
+    """Read the effective settings of a server that is started with the `--config` or `--compose` files.
+
+    Returns `chosen` and a scenario, both updated with those settings. Without such files, the scenario is None.
     """
     if not chosen.configured:
         return chosen, None

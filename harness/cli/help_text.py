@@ -4,6 +4,7 @@ import click
 
 _HEADINGS = {
     "What to test": "--system --config --mode --scenario --fault --probe --full --bug --no-hints --nodes --set",
+    "Your own deployment": "--compose --url --failover-timeout --setup --images --db-node --proxy --primary-query",
     "Where to run": "--backend --nodes-file --node --accept-new-host-keys --ask-password --ask-sudo-password "
     "--scheduler",
     "How to run": "--seed --seeds --repeat --times --time-limit --budget"
@@ -20,6 +21,7 @@ EXAMPLES = {
     "verify --mode async --scenario primary-destroyed": "Run one test case.",
     "verify --system postgresql --config postgresql.conf": "Find the settings in your file that lose writes.",
     "verify --system postgresql --config postgresql.conf --probe": "Only measure what a commit waits for.",
+    "verify --compose compose.yaml --url postgresql://app@proxy:5000/app": "Test your own deployment.",
     "run scenario.yaml": "Run a scenario once.",
     "run scenario.yaml --backend sim --repeat 100": "Simulate it with up to 100 seeds, until one fails.",
     "fuzz --budget 10m": "Fuzz the reference store for ten minutes.",

@@ -2,11 +2,14 @@
 
 import math
 import os
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
+from harness.text import duration_s
 from harness.verdict import FailOn
 
 
@@ -75,6 +78,70 @@ exit_codes = click.option(
     expose_value=False,
     help="Choose bisect for `git bisect run`: passed is 0, failed is 1, inconclusive is 125, error is 128.",
 )
+
+
+def compose(command: Callable[..., int]) -> Callable[..., int]:
+    """Add the options for a Compose file. An option named `compose_X` sets the scenario field `compose.X`."""
+    existing = click.Path(exists=True, dir_okay=False)
+    many = partial(click.option, multiple=True)
+    added = (
+        many(
+            "--compose",
+            "compose_files",
+            type=existing,
+            help="Test the deployment in this Compose file (repeatable).",
+        ),
+        click.option(
+            "--url",
+            "compose_url",
+            metavar="URL",
+            help="The application's database URL, with service names as hosts. [default: $ACKED_URL]",
+        ),
+        click.option(
+            "--failover-timeout",
+            "compose_failover_timeout_s",
+            type=_seconds,
+            metavar="TIME",
+            help="How long to wait for a failover. [default: 90s]",
+        ),
+        click.option(
+            "--setup",
+            "compose_setup",
+            metavar="COMMAND",
+            help="Run this command after each start of the deployment, until it succeeds.",
+        ),
+        many(
+            "--images",
+            "compose_images",
+            type=existing,
+            help="Load this archive from `docker save` (repeatable).",
+        ),
+        many(
+            "--db-node",
+            "compose_nodes",
+            metavar="SERVICE",
+            help="A database node (repeatable). [default: detected]",
+        ),
+        many(
+            "--proxy",
+            "compose_proxies",
+            metavar="SERVICE",
+            help="A proxy that Acked does not detect (repeatable).",
+        ),
+        click.option(
+            "--primary-query",
+            "compose_primary_query",
+            metavar="SQL",
+            help="A query that returns true only on a primary. [default: the server is not read-only]",
+        ),
+    )
+    for option in reversed(added):
+        command = option(command)
+    return command
+
+
+def _seconds(text: str) -> int:
+    return int(text) if text.isdecimal() else duration_s(text)
 
 
 def cpus() -> int:

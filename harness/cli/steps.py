@@ -12,6 +12,7 @@ import click
 
 from harness import files, plugins
 from harness.api.backend import Backend
+from harness.api.compose import COMPOSE
 from harness.api.system import System
 from harness.cli.display import Colored, Display, print_json, say, short_path
 from harness.errors import AckedError, PluginError
@@ -152,7 +153,9 @@ def repeat_command(scenario: Path, backend: str, hosts: Sequence[str]) -> str:
     if remote or (hosts and assembly.runs_on_hosts(backend)):
         hosts = (*(hosts or ("--nodes-file", "FILE")), "--backend", backend)
     else:
-        hosts = ()
+        hosts = (
+            ("--url", "URL") if backend == COMPOSE else ()
+        )  # the URL may have a password, so it is not saved
     path = str(short_path(scenario))
     return acked_command("run", f"./{path}" if path.startswith("-") else path, *hosts)
 

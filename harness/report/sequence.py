@@ -252,7 +252,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     rows = mark_cause(rows, violations[0]) if violations else rows
     shown = excerpt(rows, moments_ns, EXCERPT_ROWS) if long or len(rows) > MOST_ROWS else rows
     return Chart(
-        columns=(CLIENTS, *assembly.node_names(recording.scenario.nodes)),
+        columns=(CLIENTS, *assembly.machine_names(recording.scenario)),
         rows=tuple(Gap(rows=None) if long and isinstance(row, Gap) else row for row in shown),
         violations=violations,
     )

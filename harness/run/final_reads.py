@@ -43,10 +43,12 @@ async def read(run: RunContext) -> None:
         keys, proven = _survey(read_recorded(run.directory / HISTORY_FILE), run.workload)
         # Even if recovery failed, the client is known to work, because it wrote data earlier in the run.
         proven = proven or (state.recovered is False and state.final_primary is not None)
-        reads = together(_examine(run, keys, node, proven=proven) for node in run.nodes)
+        # A user's deployment does not guarantee that its replicas recover, so only its primary is read.
+        nodes = tuple(filter(None, [state.final_primary])) if run.scenario.compose else run.nodes
+        reads = together(_examine(run, keys, node, proven=proven) for node in nodes)
         failures = await run.with_grace(reads)
         primary = primary_of(await run.with_grace(ask(run.system, run.nodes)))
-    run.readable = {node for node, failure in zip(run.nodes, failures, strict=True) if keys and not failure}
+    run.readable = {node for node, failure in zip(nodes, failures, strict=True) if keys and not failure}
     run.mark_inconclusive(*filter(None, failures))
     if state.final_primary not in (None, primary):
         run.mark_inconclusive(

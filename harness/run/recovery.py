@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from harness import plugins
-from harness.api import Effect, Injection, NodeError, NodeStatus, System, runbook
+from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
 from harness.api.system import MOST_ADVANCED, primary_of
 from harness.errors import PluginError
@@ -118,6 +118,9 @@ async def _recover(run: RunContext) -> None:
     loop, state = asyncio.get_running_loop(), run.state
     async with harness_session(run) as session:
         try:
+            if run.scenario.compose:
+                await _recover_deployment(run, session)
+                return
             state.final_primary, end = await _write_again(run, session)
             if run.system.contract().copies.degrades:
                 await _await_protection(run, session, end - loop.time())
@@ -132,6 +135,32 @@ async def _recover(run: RunContext) -> None:
             run.mark_inconclusive(str(error))
     if state.unsettled and not run.simulated:  # in a simulation, an extra request would change the history
         run.mark_inconclusive((await describe_status_errors(run.system, run.nodes)).removeprefix("; "))
+
+
+async def _recover_deployment(run: RunContext, session: Session) -> None:
+    """Wait until a user's deployment has one primary, and until that primary acknowledges a write.
+
+    A returning node may take over or overwrite the primary, so first wait for every node.
+    With two primaries, the run cannot pass, because the deployment may yet discard the writes of either.
+    """
+    loop, state = asyncio.get_running_loop(), run.state
+    end = loop.time() + run.scenario.recovery_s
+    while True:
+        statuses = await ask(run.system, run.nodes)
+        primaries = [node for node, status in statuses.items() if status.role is Role.PRIMARY]
+        silent = [node for node in run.nodes if node not in statuses]
+        if loop.time() > end or (len(primaries) == 1 and not silent):
+            break
+        await asyncio.sleep(_PAUSE_S)
+    if primaries[1:]:
+        run.mark_inconclusive(
+            f"{' and '.join(primaries)} were all still primaries after the faults were healed"
+        )
+    if silent:
+        run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
+    wait_s = max(REACH_S, end - loop.time())
+    state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
+    state.recovered, state.settled = True, None
 
 
 async def _write_again(run: RunContext, session: Session, *, rescued: bool = False) -> tuple[str, float]:

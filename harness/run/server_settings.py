@@ -1,11 +1,13 @@
-"""Starts one server with a user's configuration, and queries its effective settings.
+"""Starts a user's system once before it is tested, to query a server's settings or find a deployment's nodes.
 
-The local backend must run in a dedicated process, so `ask` runs this module as a child process.
+A backend must run in a dedicated process, so `ask` and `discover` run this module as a child process.
 """
 
 import asyncio
 import contextlib
+import os
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -25,12 +27,14 @@ from harness.api import (
     ServerSetting,
     UnexpectedExit,
 )
-from harness.api.system import set_up
+from harness.api.compose import Compose
+from harness.api.system import DeployedSystem, set_up
 from harness.errors import AckedError, HarnessError, MissingError, NodeError, UsageError
 from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
 from harness.scenario import assembly
 from harness.scenario.scenario import Scenario
+from harness.tasks import run_to_completion
 
 _POLL_S = 0.1
 _ERRORS = {each.__name__: each for each in (UsageError, MissingError)}
@@ -44,6 +48,7 @@ class _Request(Struct):
 
 class _Reply(Struct):
     answers: tuple[ServerSetting, ...] = ()
+    compose: Compose | None = None
     error: str = ""
     kind: str = ""
     notes: tuple[str, ...] = ()
@@ -55,15 +60,7 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     Raises UsageError if the server rejects the configuration, and another AckedError if the server cannot start.
     """
     assert scenario.config is not None, "the scenario must have a configuration"
-    request = msgspec.json.encode(_Request(scenario, hosts, str(directory)))
-    done = subprocess.run(
-        interpreter.command("-m", __name__), input=request, capture_output=True, check=False
-    )
-    mask = Mask(scenario)
-    if done.returncode != 0:
-        reason = " | ".join(done.stderr.decode(errors="replace").splitlines()[-3:])
-        raise HarnessError(mask.text(f"could not start a server to test the configuration: {reason}"))
-    reply = msgspec.json.decode(done.stdout, type=_Reply)
+    reply, mask = _call_child(_Request(scenario, hosts, str(directory))), Mask(scenario)
     if not reply.error:
         return replace(scenario.config, answers=reply.answers)
     if reply.kind in _ERRORS:
@@ -73,6 +70,14 @@ def ask(scenario: Scenario, hosts: Hosts | None, directory: Path) -> Configurati
     if refusal := describe_refusal(scenario.config, pattern, "\n".join((*logs, reply.error))):
         raise UsageError(mask.text(". ".join((refusal.rstrip("."), *reply.notes))))
     raise NodeError(mask.text(f"{scenario.system} did not come up with this configuration: {reply.error}"))
+
+
+def discover(scenario: Scenario, directory: Path) -> tuple[Compose, Sequence[str]]:
+    """Start the deployment, and return the result of `DeployedSystem.discover`. Raises an AckedError."""
+    reply = _call_child(_Request(scenario, None, str(directory)))
+    if reply.compose is None:
+        raise _ERRORS.get(reply.kind, NodeError)(Mask(scenario).text(reply.error))
+    return reply.compose, reply.notes
 
 
 def describe_refusal(config: Configuration, pattern: str, output: str) -> str | None:
@@ -90,7 +95,37 @@ def describe_refusal(config: Configuration, pattern: str, output: str) -> str | 
     return f"{where}: the server rejects this configuration: {reason}"
 
 
-async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> Sequence[ServerSetting]:
+def _call_child(request: _Request) -> _Reply:
+    argv, pipe = ("setpriv", "--pdeathsig=KILL", *interpreter.command("-m", __name__)), subprocess.PIPE
+    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True) as child:
+        try:
+            output, errors = child.communicate(msgspec.json.encode(request))
+        except BaseException:
+            os.killpg(child.pid, signal.SIGINT)  # the child removes what it has created
+            child.wait()
+            raise
+    if child.returncode != 0:
+        reason = " | ".join(errors.decode(errors="replace").splitlines()[-3:])
+        raise HarnessError(
+            Mask(request.scenario).text(f"could not start a server to test the configuration: {reason}")
+        )
+    return msgspec.json.decode(output, type=_Reply)
+
+
+async def _start_and_discover(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
+    system, cluster = assembly.system(scenario), backend.cluster(ClusterConfig(names=(), directory=directory))
+    assert isinstance(system, DeployedSystem), "the scenario has the field `compose`"
+    try:
+        await cluster.up()
+        with masking.withhold():
+            await set_up(system, cluster)
+            compose, lines = await system.discover()
+    finally:
+        await run_to_completion(cluster.down())
+    return _Reply(compose=compose, notes=tuple(lines))
+
+
+async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) -> _Reply:
     system, unexpected_exits = assembly.system(scenario), list[UnexpectedExit]()
     (node,), reason = assembly.node_names(1), "no answer"
     cluster = backend.cluster(
@@ -115,7 +150,7 @@ async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) 
                     await system.start(cluster.machines[node])
                     while not unexpected_exits:
                         try:
-                            return await system.settings(node)
+                            return _Reply(tuple(await system.settings(node)))
                         except NodeError as error:
                             reason = str(error)
                         await asyncio.sleep(_POLL_S)
@@ -127,11 +162,13 @@ async def _start_and_ask(scenario: Scenario, backend: Backend, directory: Path) 
 
 
 def _serve() -> None:
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell ignores it in background jobs
     request = msgspec.json.decode(sys.stdin.buffer.read(), type=_Request)
     try:
         backend = assembly.backend(request.scenario, request.hosts)
         backend.enter()
-        reply = _Reply(tuple(asyncio.run(_start_and_ask(request.scenario, backend, Path(request.directory)))))
+        start = _start_and_discover if request.scenario.compose else _start_and_ask
+        reply = asyncio.run(start(request.scenario, backend, Path(request.directory)))
     except AckedError as error:
         reply = _Reply(
             error=str(error), kind=type(error).__name__, notes=tuple(getattr(error, "__notes__", ()))

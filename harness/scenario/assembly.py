@@ -33,6 +33,16 @@ def node_names(count: int) -> tuple[str, ...]:
     return tuple(f"n{index}" for index in range(1, count + 1))
 
 
+def machine_names(scenario: Scenario) -> tuple[str, ...]:
+    """Return the names of a scenario's machines. The machines of a deployment are named after its containers."""
+    compose = scenario.compose
+    return (
+        (*compose.nodes, *compose.others)
+        if compose and compose.others is not None
+        else node_names(scenario.nodes)
+    )
+
+
 def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
     """Return the backend. Raises UsageError if `hosts` are too few, or are given to a backend that uses none."""
     chosen = plugins.make(Backend, scenario.backend)
@@ -44,7 +54,7 @@ def backend(scenario: Scenario, hosts: Hosts | None = None) -> Backend:
             raise UsageError(
                 f"backend: {scenario.backend} runs on hosts; name them with --nodes-file or --node"
             )
-        return chosen
+        return chosen.for_deployment(scenario.compose) if scenario.compose else chosen
     if not plugins.implements(chosen, Backend.on_hosts):
         raise UsageError(
             f"backend: {scenario.backend} does not run on hosts; leave out --nodes-file and --node"
@@ -62,7 +72,7 @@ def is_simulator(backend: str) -> bool:
 
 
 def is_endpoints(backend: str) -> bool:
-    """Return whether a backend only connects to servers that the user already runs."""
+    """Return whether a backend runs no programs of Acked's, because the user supplies the servers."""
     return bool(plugins.load_installed(Backend, backend).no_shell)
 
 
@@ -112,10 +122,12 @@ def system(scenario: Scenario) -> System:
 def _system(scenario: Scenario, settings: Mapping[str, Any]) -> System:
     config = SystemConfig(
         mode=scenario.mode,
-        nodes=node_names(scenario.nodes),
+        nodes=machine_names(scenario),
         settings=settings,
         seed=scenario.seed,
         configuration=scenario.config,
+        compose=scenario.compose,
+        ready_s=scenario.ready_s,
     )
     made = plugins.make(System, scenario.system, config)
     if not hasattr(made, "_last_statuses"):

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
+from harness.api.compose import Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Guarantee, Mode
 from harness.api.machine import LOG_LIMIT_MB
@@ -70,6 +71,7 @@ class PreconditionKind(enum.StrEnum):
     WRITING = "writing"
     TRIED = "tried"
     SUCCESSOR = "successor"
+    REPLACED = "replaced"
     RETURNED = "returned"
     RAN = "ran"
     CAUGHT_UP = "caught-up"
@@ -101,12 +103,21 @@ class Precondition(Struct, frozen=True, omit_defaults=True):
     @property
     def sampled(self) -> bool:
         """Whether the precondition is checked by sampling a node's status."""
-        return self.that in (PreconditionKind.RAN, PreconditionKind.CAUGHT_UP, PreconditionKind.REBUILDING)
+        return self.that in (
+            PreconditionKind.REPLACED,
+            PreconditionKind.RAN,
+            PreconditionKind.CAUGHT_UP,
+            PreconditionKind.REBUILDING,
+        )
 
     @property
     def awaited(self) -> bool:
         """Whether a step can wait for the precondition. Some can be checked only after the fault is healed."""
-        return self.that not in (PreconditionKind.TOOK_EFFECT, PreconditionKind.NEEDED_ROOM)
+        return self.that not in (
+            PreconditionKind.REPLACED,
+            PreconditionKind.TOOK_EFFECT,
+            PreconditionKind.NEEDED_ROOM,
+        )
 
 
 WAIT_S = 5.0
@@ -199,7 +210,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     system: str = DEFAULT_SYSTEM
     """a system's name, or `./mine.yaml` or `./mine.py:MySystem`, relative to the scenario file"""
     mode: Mode
-    """when the system acknowledges a write; leave it out with `config`"""
+    """when the system acknowledges a write; leave it out with `config` or `compose`"""
     nodes: Annotated[int, Meta(ge=1, le=MOST_NODES)] = 3
     """how many nodes, called n1, n2, …"""
     backend: str = DEFAULT_BACKEND
@@ -210,6 +221,8 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """the size of each machine's disk; the default is the system's choice, or 256"""
     config: Configuration | None = None
     """your server's own configuration file, or a list of them"""
+    compose: Compose | None = None
+    """your deployment, with the keys `files` and `url`; it replaces `system`, `mode`, `nodes` and `backend`"""
     settings: Mapping[str, Any] = {}
     """the settings of the system"""
     guarantee: Guarantee | None = None
@@ -251,6 +264,11 @@ class Scenario(Struct, frozen=True, kw_only=True):
     """additional checkers, with their options"""
     expect: Mapping[str, Any] = {}
     """what the run must show, beyond the guarantee of its mode"""
+
+    @property
+    def mode_name(self) -> str:
+        """The mode as results show it. Acked does not know the replication mode of a user's deployment."""
+        return "as-deployed" if self.compose else self.mode.value
 
     @property
     def recovery_expected(self) -> bool:

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Backend, ConfigurableSystem
 from harness.api.checker import OfInjection
+from harness.api.compose import COMPOSE, Compose
 from harness.api.configuration import Configuration
 from harness.api.contract import Guarantee, Mode
 from harness.api.system import System
@@ -58,6 +59,7 @@ FIELDS: Readers = {
     "ip": fields.choice(4, 6),
     "disk_mb": fields.integer(32, 8192),
     "config": None,
+    "compose": None,
     "settings": fields.mapping,
     "guarantee": fields.choice(*Guarantee),
     "workload": None,
@@ -126,7 +128,7 @@ def build(
     # Build a plugin only if its fields are valid, so that no mistake is reported twice.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
-    if validator.valid("system", "mode", "nodes", "config", "settings", "seed"):
+    if validator.valid("system", "mode", "nodes", "config", "compose", "settings", "seed"):
         system = validator.plugin(partial(assembly.system, scenario), root["system"], root["settings"], root)
     if system is not None and scenario.config is not None:
         mode = system.contract().mode
@@ -183,7 +185,9 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     checkers = (validator.read(node, partial(_read_checker, validator)) for node in root["checkers"].elements)
     values["checkers"] = tuple(filter(None, checkers))
     validator.require(root, "name", "say in a few words what the scenario shows")
-    if "config" not in root.keys:
+    if "compose" in root.keys:
+        values = _with_deployment(values, root, validator)
+    elif "config" not in root.keys:
         validator.require(root, "mode", f"allowed: {', '.join(Mode)}")
     elif validator.valid("system"):
         read = partial(_read_config, values.get("system", DEFAULT_SYSTEM), validator)
@@ -196,6 +200,37 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
             root["nodes"], f"{scenario.nodes} is too few for {scenario.mode}: at least {least}, {why}"
         )
     return scenario
+
+
+def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Validator) -> dict[str, Any]:
+    """Read the field `compose`, and return `values` with the fields that a deployment implies."""
+
+    def paths(node: YamlNode) -> tuple[str, ...]:
+        return tuple(str((validator.home(node) / name).absolute()) for name in names(node))
+
+    def names(node: YamlNode) -> tuple[str, ...]:
+        return tuple(map(fields.text, node.elements))
+
+    readers: Readers = {
+        **dict.fromkeys(("files", "images"), paths),
+        **dict.fromkeys(("url", "url_env", "setup", "primary_query"), fields.text),
+        **dict.fromkeys(("nodes", "proxies", "others"), names),
+        "failover_timeout_s": fields.number(least=1, most=1800),
+    }
+    compose = Compose(**{"files": (), **validator.table(root["compose"], readers)})
+    if not compose.files and validator.valid("compose"):
+        validator.reject(root["compose"]["files"], "missing; name the Compose file")
+    implied = {"system": COMPOSE, "backend": COMPOSE, "mode": Mode.ASYNC, "ip": 4, "config": None}
+    for name in implied.keys() & root.keys:
+        if root[name].value != implied[name]:
+            validator.reject(root[name], "the Compose file determines this, so leave it out")
+    defaults = {
+        "guarantee": Guarantee.NO_LOSS,
+        "ready_s": 180.0,
+        "recovery_s": max(60.0, compose.failover_timeout_s),
+        "operation_timeout_s": 3.0,
+    }
+    return {**defaults, **values, **implied, "compose": compose, "nodes": len(compose.nodes) or 1}
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:
@@ -277,6 +312,7 @@ _PRECONDITION: Readers = {
 }
 _ABOUT_A_NODE = (
     PreconditionKind.SUCCESSOR,
+    PreconditionKind.REPLACED,
     PreconditionKind.RETURNED,
     PreconditionKind.RAN,
     PreconditionKind.CAUGHT_UP,
@@ -391,8 +427,9 @@ def _check_step(step: FaultStep, node: YamlNode, validator: Validator, scenario:
         validator.reject(node["wait_s"], "needs a condition to wait for: when or until")
     if step.otherwise and step.otherwise not in (NOTHING, *(known := plugins.installed("acked.faults"))):
         validator.reject(node["or"], f"unknown fault{hint(step.otherwise, known)}")
-    allowed = (*ROLES, *assembly.node_names(scenario.nodes), "$name of an earlier step")
-    for token in _tokens(step.target):
+    allowed = (*ROLES, *assembly.machine_names(scenario), "$name of an earlier step")
+    undiscovered = scenario.compose and scenario.compose.others is None
+    for token in () if undiscovered else _tokens(step.target):
         known_role = token in allowed or token in numbered_replicas(scenario.nodes)
         if not known_role and not token.startswith("$") and validator.valid("nodes"):
             validator.reject(node["target"], f"'{token}' is neither a role nor a node{hint(token, allowed)}")

@@ -25,7 +25,9 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
     several = len({run.scenario.backend for run in runs}) > 1
     rows: dict[str, list[VerifyRun]] = {}
     for run in runs:
-        rows.setdefault(run.scenario.mode + f" on {run.scenario.backend} machines" * several, []).append(run)
+        rows.setdefault(run.scenario.mode_name + f" on {run.scenario.backend} machines" * several, []).append(
+            run
+        )
     if not rows:
         return None
     named = {run.fault for run in runs}
@@ -61,8 +63,14 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
         passed = names - {
             run.fault for run in asked if by_name[run.test_case].state.verdict is not Verdict.PASSED
         }
-        mode, *more = {run.scenario.mode for run in asked}
-        who = f"each of {len(more) + 1} modes" if more else mode
+        mode, *more = {run.scenario.mode_name for run in asked}
+        who = (
+            f"each of {len(more) + 1} modes"
+            if more
+            else "the deployment"
+            if asked[0].scenario.compose
+            else mode
+        )
         share = f"{len(passed)} of {plural(len(names), 'scenario')}"
         yield (
             f"in {share}, {who} kept its guarantee"
@@ -75,7 +83,7 @@ def count_losses(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseResu
     yield from overview.describe_problems(test_cases, "run")
     made = {run.test_case: example for run in runs if (example := by_name[run.test_case].example)}
     permitted = {name for name, run in made.items() if run.permitted and run.verdict is Verdict.PASSED}
-    if losing := {run.scenario.mode for run in runs if run.test_case in permitted}:
+    if losing := {run.scenario.mode_name for run in runs if run.test_case in permitted}:
         yield f"{' and '.join(sorted(losing))} had permitted losses"
     if without_crash := [name for name, run in made.items() if run.lost and run.only_maintenance]:
         yield f"writes were lost although no machine failed: {overview.first_names(without_crash)}"

@@ -189,7 +189,7 @@ class Verification(ListedRuns[VerifyRun]):
         return replace(
             test_case,
             row=f"{run.fault} ({run.variant})" if run.variant else run.fault,
-            column=run.scenario.mode + f" on {run.scenario.backend}" * (len(self._plan.backends) > 1),
+            column=run.scenario.mode_name + f" on {run.scenario.backend}" * (len(self._plan.backends) > 1),
         )
 
     def _plan_trials(self, explainer: Explainer) -> Iterator[VerifyRun]:
@@ -229,7 +229,8 @@ class Verification(ListedRuns[VerifyRun]):
         if row.scenario.config:
             self._explainer = Explainer(row.scenario)
         for column in columns:
-            test_case = replace(row, name=f"{mode}-{column.title}", fault=column.name, variant=column.label)
+            name = column.title if row.scenario.compose else f"{mode}-{column.title}"
+            test_case = replace(row, name=name, fault=column.name, variant=column.label)
             if row.skipped:
                 yield test_case
             elif why := matrix.lacks(row.scenario, column):

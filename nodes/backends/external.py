@@ -16,6 +16,7 @@ class ExternalMachine(Machine):
     """A placeholder for an external server. Every method that needs a shell raises UsageError."""
 
     name = ""
+    no_shell = "external machines have no shell: use a system that only connects, such as `managed`"
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -25,7 +26,7 @@ class ExternalMachine(Machine):
         return ()
 
     def _no_shell(self, *_: Any, **__: Any) -> NoReturn:
-        raise UsageError(ExternalBackend.no_shell)
+        raise UsageError(self.no_shell)
 
     run = put = get = exists = flush = start = terminate = _no_shell
     address = directory = property(_no_shell)
@@ -34,7 +35,7 @@ class ExternalMachine(Machine):
 class ExternalBackend(Backend):
     """The backend for servers that somebody else operates."""
 
-    no_shell = "external machines have no shell: use a system that only connects, such as `managed`"
+    no_shell = ExternalMachine.no_shell
 
     @override
     def cluster(self, config: ClusterConfig) -> Cluster:

@@ -37,7 +37,8 @@ class _Dialect(NamedTuple):
     version: str
 
 
-def _mariadb_parameters(url: str) -> dict[str, Any]:
+def mysql_parameters(url: str) -> dict[str, Any]:
+    """Return the arguments for `aiomysql.connect`. Raises UsageError for an unknown parameter of the URL."""
     parts = urlsplit(url)
     query = dict(parse_qsl(parts.query, keep_blank_values=True))
     if query.keys() - {"ssl-ca"}:
@@ -66,8 +67,8 @@ _POSTGRESQL = _Dialect(
     version="SHOW server_version",
 )
 _MARIADB = _Dialect(
-    parse=_mariadb_parameters,
-    connect=lambda url, table: mysql.MySQLClient(_mariadb_parameters(url), table=table),
+    parse=mysql_parameters,
+    connect=lambda url, table: mysql.MySQLClient(mysql_parameters(url), table=table),
     error=aiomysql.Error,
     create_table=mysql.CREATE_TABLE,
     identity="SELECT CONCAT(@@hostname, ' id ', @@server_id, '|', NOW() - INTERVAL variable_value + 0 SECOND,"
@@ -132,7 +133,7 @@ class ManagedSystem(api.System):
         self._url = self._url or os.environ.get(self._variable, "")
         if (dialect := _dialect_of(self._url)) is None:
             raise UsageError(f"the environment variable {self._variable} must hold a URL that {_SCHEMES}")
-        _check_url(self._url, dialect)
+        check_url(self._url)
         self._dialect = dialect
 
     async def start(self, machine: api.Machine) -> None:
@@ -196,8 +197,9 @@ def _dialect_of(url: str) -> _Dialect | None:
     return _DIALECTS.get(url.partition("://")[0])
 
 
-def _check_url(url: str, dialect: _Dialect) -> None:
+def check_url(url: str) -> None:
     """Reject a malformed URL. The message omits the URL and the driver's error, which could reveal a password."""
+    dialect = _DIALECTS[url.partition("://")[0]]
     malformed = UsageError(
         "the URL is malformed: check its parameters, and percent-encode @ / ? # % in values"
     )

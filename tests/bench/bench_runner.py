@@ -89,7 +89,7 @@ class Redis:
         await connection.disconnect()
 
     def client(self) -> RedisClient:
-        return RedisClient(SimpleNamespace(name="n1", address="127.0.0.1"), self._port, None)
+        return RedisClient("n1", "127.0.0.1", self._port)
 
     @contextlib.asynccontextmanager
     async def driver(self) -> AsyncIterator[Write]:
@@ -125,7 +125,7 @@ class Postgres:
 
     @contextlib.asynccontextmanager
     async def driver(self) -> AsyncIterator[Write]:
-        statement = postgresql._APPEND.format(table=postgresql.TABLE)
+        statement = postgresql.APPEND.format(table=postgresql.TABLE)
         connecting = psycopg.AsyncConnection.connect(self._conninfo, autocommit=True, prepare_threshold=None)
         async with await connecting as connection:
             yield lambda *arguments: connection.execute(statement, arguments)

@@ -55,6 +55,7 @@ class _Source(NamedTuple):
 @options.repeat
 @click.option("--times", type=options.COUNT, default=1, help="Number of runs, all with the same seed.")
 @options.config
+@options.compose
 @options.trust
 @options.exit_codes
 @click.option(
@@ -156,6 +157,7 @@ def _run_here(
         not isinstance(text, str)
         or changes
         or scenario.config
+        or scenario.compose
         or any(name not in text for name in files_named(scenario))
     ):
         text = scenario_file.dump(scenario)  # This includes the overrides and uses absolute paths.

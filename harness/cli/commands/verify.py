@@ -69,6 +69,7 @@ _DURATION = options.Finite(min=1)
     "--full", is_flag=True, help="Also run the example scenarios, and each common fault on its own."
 )
 @options.config
+@options.compose
 @batch_options.add()
 def command(
     *,
@@ -100,7 +101,7 @@ def command(
         )
         if cluster:
             own = asked.modes or (cluster.mode,)
-            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=True)
+            plan = replace(plan, modes=own if plan.has_columns else (), expect_no_loss=not cluster.compose)
         suite = Verification(plan, batch.changes)
     except PluginError as error:
         raise steps.with_traceback(error, steps.new_directory(batch.results, "verify", plan.seed)) from error

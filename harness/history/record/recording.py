@@ -114,7 +114,7 @@ class Recording:
         origin = self.history.origin
         assert origin is not None, "a history file has its origin in its header"
         reported = node_events.read(
-            self.directory, assembly.node_names(self.scenario.nodes), self.system, origin
+            self.directory, assembly.machine_names(self.scenario), self.system, origin
         )
         events = (self.mask.record(each) if hasattr(each, "reason") else each for each in reported.events)
         return reported._replace(events=tuple(events))

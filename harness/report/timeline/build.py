@@ -82,7 +82,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
     names = tuple(dict.fromkeys(sample.node for sample in recording.statuses))
     facts = NodeFacts(names=names, samples=recording.statuses, unexpected_exits=result.unexpected_exits)
     if system and history.origin:
-        names = assembly.node_names(recording.scenario.nodes)
+        names = assembly.machine_names(recording.scenario)
         every_ns = max(10_000_000, axis.end_ns // 8000)
         facts = replace(facts, names=names, reported=recording.reports.events)
         if facts.reported:

@@ -168,7 +168,7 @@ def _primary_destroyed(timing: ScenarioTiming) -> Iterator[FaultStep]:
 
 
 def _primary_isolated(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield _isolate_primary(destroyed_at_s(timing.beyond_s))
+    yield _isolate_primary(destroyed_at_s(timing.alone_s))
     yield from _destroy_isolated_primary(timing)
 
 
@@ -177,18 +177,20 @@ def _replicas_down(timing: ScenarioTiming) -> Iterator[FaultStep]:
         fault="kill",
         target="replicas",
         at_s=0,
-        for_s=destroyed_at_s(timing.beyond_s),
+        for_s=destroyed_at_s(timing.alone_s),
         bind="alone",
         during=(Precondition(PreconditionKind.TOOK_EFFECT, count=len(timing.contract.nodes) - 1),),
         options={"keep_coordinator": True},
     )
-    yield from _destroy_isolated_primary(timing)
+    yield from _destroy_isolated_primary(timing, replicas_down=True)
 
 
-def _destroy_isolated_primary(timing: ScenarioTiming) -> Iterator[FaultStep]:
-    yield pin(destroyed_at_s(timing.beyond_s))
+def _destroy_isolated_primary(timing: ScenarioTiming, *, replicas_down: bool = False) -> Iterator[FaultStep]:
+    yield pin(destroyed_at_s(timing.alone_s))
     blocked_s = max(timing.beyond_s, BLOCKED_S if timing.real else 0)
-    yield from destroy_primary(timing, timing.beyond_s, _alone(timing, blocked_s), primary="$old")
+    yield from destroy_primary(
+        timing, timing.alone_s, _alone(timing, blocked_s), primary="$old", replicas_down=replicas_down
+    )
 
 
 def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -196,9 +198,10 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
     yield FaultStep(
         fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
     )
-    yield from destroy_primary(
-        timing, LAG_S, Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
-    )
+    lagging = Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
+    if timing.failover_timeout_s:  # a deployment may wait for this replica
+        lagging = writes_attempted("lag", timing.beyond_s)
+    yield from destroy_primary(timing, LAG_S, lagging)
 
 
 def _flush_pending(timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -303,6 +306,7 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
         what="each copy of a write is briefly delayed while clients keep writing",
         asks="what does an acknowledgement wait for?",
         steps=probe.steps,
+        needs_adapter="a deployment does not declare which copies a write waits for",
         operation_timeout_s=probe.TIMEOUT_S,
         most_clients=probe.CLIENTS,
     ),

@@ -90,7 +90,7 @@ def _replicas_stopped(timing: ScenarioTiming) -> Iterator[FaultStep]:
     for number, name in enumerate(names):
         yield replace(_stop(number * LAG_S, destroyed_at_s(lost_s) - number * LAG_S, name), before=went_on)
         went_on = (writes_attempted(name, timing.beyond_s, "old"),)
-    yield from destroy_primary(timing, lost_s, *went_on, primary="$old")
+    yield from destroy_primary(timing, lost_s, *went_on, primary="$old", replicas_down=True)
 
 
 def _stale_node_returns(timing: ScenarioTiming) -> Iterator[FaultStep]:
@@ -174,6 +174,7 @@ MAINTENANCE: Mapping[str, FaultScenario] = {
         what="the primary hands over its role under load, while the new primary lags slightly",
         asks="does the old primary stop acknowledging writes first?",
         steps=_switchover,
+        needs_adapter="Acked never promotes a node of a deployment",
         nodes=2,
         switchover=True,
     ),
@@ -206,6 +207,7 @@ MAINTENANCE: Mapping[str, FaultScenario] = {
         what="a replica is wiped, and the primary crashes during the rebuild and returns with its disk",
         asks="is the incomplete replica promoted?",
         steps=_replica_rebuilt,
+        needs_adapter="Acked cannot observe the rebuild of a replica in a deployment",
         nodes=2,
         failover=True,
         may_wait=True,

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Backend
+from harness.api.compose import COMPOSE
 from harness.api.contract import Failover, Mode
 from harness.api.planning import KnownBadConfiguration, Variant
 from harness.api.replica_group import ReplicaGroup
@@ -177,6 +178,8 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
+    if COMPOSE in plan.backends:  # Acked describes the containers instead
+        return plan, ()
     chosen = {"modes": plan.modes, "scenarios": plan.fault_scenarios, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]
     return plan, [*outline, default.why] if fewer else outline
@@ -229,7 +232,7 @@ def every_variant(fault: str) -> list[MatrixColumn]:
 
 def lacks(cluster: Scenario, column: MatrixColumn) -> str | None:
     """Return why a cluster cannot run a column, or None if it can."""
-    if column.variant:
+    if column.variant or cluster.compose:  # `scenario` marks what is not applicable to a deployment
         return None
     fault_scenario, system = fault_scenarios.of_system(cluster.system)[column.name], assembly.system(cluster)
     contract = assembly.contract(system)
@@ -254,7 +257,7 @@ def known_bad_scenario(cluster: Scenario, column: MatrixColumn) -> str:
 
 def notes(cluster: Scenario, column: MatrixColumn) -> Iterator[str]:
     """Yield notes for a test case's report: which settings Acked changed, and who replaces the primary."""
-    if column.variant:
+    if column.variant or cluster.compose:
         return
     if column.name == probe.PROBE:
         yield from probe.notes(cluster)
@@ -284,11 +287,16 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
     seed = seed_of(seed, column.title)
     if column.variant:
         steps, what = (_single(column.name, column.variant, cluster.time_limit_s, seed),), column.title
-        return replace(cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode} under {what}.")
+        return replace(
+            cluster, seed=seed, faults=steps, description=f"Mode {cluster.mode_name} under {what}."
+        )
     fault_scenario, cluster = (
         fault_scenarios.of_system(cluster.system)[column.name],
         timeouts.shorten(cluster),
     )
+    too_few = f"it needs {fault_scenario.nodes} database nodes" * (cluster.nodes < fault_scenario.nodes)
+    if cluster.compose and (why := too_few or fault_scenario.needs_adapter):
+        return replace(cluster, seed=seed, does_not_apply=why)
     if column.name == probe.PROBE:
         cluster = probe.prepare(cluster)
     system = assembly.system(cluster)
@@ -301,15 +309,16 @@ def scenario(cluster: Scenario, column: MatrixColumn, seed: int, *, outlast_s: f
         operated=system.switchover_by == ReplicaGroup.OPERATOR,
         start_s=cluster.ready_s + assembly.patience_s(cluster),
         real=not assembly.can_simulate(cluster.system),
+        failover_timeout_s=cluster.compose.failover_timeout_s if cluster.compose else 0.0,
     )
     placed = tuple(_place(sorted(fault_scenario.steps(timing), key=lambda step: step.at_s), timing, cluster))
     end_s = max((step.at_s + (step.for_s or 0) for step in placed), default=timing.calm_s)
     return replace(
         cluster,
-        description=f"Mode {cluster.mode}: {fault_scenario.what} ({fault_scenario.asks})",
+        description=f"Mode {cluster.mode_name}: {fault_scenario.what} ({fault_scenario.asks})",
         seed=seed,
         faults=placed,
-        does_not_apply=fault_scenario.ruled_out(timing.contract),
+        does_not_apply="" if cluster.compose else fault_scenario.ruled_out(timing.contract),
         time_limit_s=round(end_s + 1.5 * timing.calm_s, 3),
         settings={**cluster.settings, **_small_files(cluster, fault_scenario)},
         workload_options={**cluster.workload_options, **_large_writes(cluster, fault_scenario)},
@@ -339,7 +348,7 @@ def _place(steps: Sequence[FaultStep], timing: ScenarioTiming, cluster: Scenario
     enough = min(ENOUGH_WRITES, math.ceil(cluster.rate * timing.calm_s / 4) or ENOUGH_WRITES)
     first_fault_s = min((step.at_s for step in steps if step.at_s >= 0), default=0)
     for step in steps:
-        before, when, more_s = step.before, step.when, timing.start_s / 4
+        before, when, more_s = step.before, step.when, 0.0 if cluster.compose else timing.start_s / 4
         if step.at_s == first_fault_s:
             writing = Precondition(
                 PreconditionKind.WRITING, seconds=max(timing.calm_s, cluster.operation_timeout_s)

@@ -8,6 +8,7 @@ import enum
 from collections.abc import Callable, Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from harness.api.contract import Contract, Failover
 from harness.api.runbook import PROMOTE
@@ -56,16 +57,23 @@ class ScenarioTiming(Struct, frozen=True, kw_only=True):
     """Whether injecting a fault takes long, as on virtual machines."""
     operated: bool = False
     """Whether Acked performs maintenance as an operator would, because the system has no cluster manager."""
+    failover_timeout_s: float = 0.0
+    """If set, the system is a user's deployment. Its timeouts are unknown, but it fails over within this time."""
 
     @property
     def beyond_s(self) -> float:
         """A duration after which all of the system's timeouts have expired."""
-        return 1.2 * self.longest_timeout_s + self.calm_s
+        return self.failover_timeout_s or 1.2 * self.longest_timeout_s + self.calm_s
+
+    @property
+    def alone_s(self) -> float:
+        """The minimum time for which a primary must run without replicas. Preconditions may extend it."""
+        return self.calm_s if self.failover_timeout_s else self.beyond_s
 
     @property
     def bound_s(self) -> float:
         """The longest time that a step waits for an event. It is long enough for two election rounds."""
-        return 2 * self.longest_timeout_s + self.calm_s
+        return self.failover_timeout_s or 2 * self.longest_timeout_s + self.calm_s
 
     @property
     def manual(self) -> bool:
@@ -95,6 +103,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     most_clients: int | None = None
     small_files: bool = False
     """Whether to use small data files and long keys, so that the system soon needs more disk space."""
+    needs_adapter: str = ""
+    """Why the scenario is not applicable to a user's deployment, or an empty string if it is applicable."""
     ruled_out: Callable[[Contract], str] = lambda contract: ""
     """Returns why the scenario is not applicable to a contract, or an empty string if it is applicable."""
 
@@ -131,14 +141,21 @@ def pin(until_s: float, *preconditions: Precondition) -> FaultStep:
 
 
 def destroy_primary(
-    timing: ScenarioTiming, at_s: float, *preconditions: Precondition, primary: str = "last-primary"
+    timing: ScenarioTiming,
+    at_s: float,
+    *preconditions: Precondition,
+    primary: str = "last-primary",
+    replicas_down: bool = False,
 ) -> Iterator[FaultStep]:
     """Yield steps that cut the primary's power and erase its disk.
 
     The node restarts once a new primary accepts writes. The caller should heal its other faults at
     `destroyed_at_s(at_s)`. If failover is manual, a replica is promoted shortly after that time.
+
+    A user's deployment keeps the disk unless it fails over, because an empty primary would always lose writes.
+    With `replicas_down`, it may refuse to fail over if it acknowledged nothing since the step named `alone`.
     """
-    yield FaultStep(
+    cut = FaultStep(
         fault="power-cut",
         otherwise="kill",
         target=primary,
@@ -147,13 +164,20 @@ def destroy_primary(
         before=preconditions,
         bind="lost",
     )
-    yield FaultStep(
+    wipe = FaultStep(
         fault="disk-loss",
         target="$lost",
         at_s=at_s + STEP_GAP_S,
         for_s=LAG_S - 2 * STEP_GAP_S,
         until=Condition.ACKNOWLEDGED,
     )
+    if timing.failover_timeout_s:
+        replaced = Precondition(PreconditionKind.REPLACED, of="lost")
+        if replicas_down:
+            replaced = replace(replaced, since="alone", count=0)
+        cut = replace(cut, otherwise=None, for_s=3 * LAG_S, during=(replaced,))
+        wipe = replace(wipe, at_s=at_s + LAG_S, when=Condition.NEW_PRIMARY, optional=True)
+    yield from (cut, wipe)
     if timing.manual:
         yield FaultStep(
             fault=PROMOTE,

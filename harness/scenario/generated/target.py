@@ -63,6 +63,8 @@ def fuzz_target(
     options = [overrides.of_option(f"--{key}", key, value) for key, value in given.items()]
     accepted = _accepted(wanted, [*options, *changes])
     kept = _assigned(changes, accepted[0])
+    if accepted[0].compose:
+        nodes = accepted[0].nodes
     return replace(
         base,
         system=system,

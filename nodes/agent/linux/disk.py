@@ -125,7 +125,7 @@ class Ext4Disk:
         mounted = Path(f"{root}{self.directory}")
         with kernel.opened(mounted, os.O_DIRECTORY) as fd:
             device = os.fstat(fd).st_dev
-            if device == self.directory.stat().st_dev:
+            if device == self.directory.parent.stat().st_dev:
                 return  # the disk is not mounted yet, and `fd` belongs to the host's file system
             backing = backing_file(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
             if backing != str(self._backing):

@@ -24,7 +24,7 @@ def live_processes(pid_namespace: int, *, init: int) -> dict[int, frozenset[str]
     found = {}
     for name in (entry.name for entry in os.scandir("/proc")):
         if name.isdecimal() and int(name) != init and _belongs(name, pid_namespace):
-            states = _thread_states(name) - _GONE
+            states = thread_states(int(name))
             if states:
                 found[int(name)] = states
     return found
@@ -84,7 +84,8 @@ def _belongs(pid: str, namespace: int) -> bool:
         fd = parent
 
 
-def _thread_states(pid: str) -> frozenset[str]:
+def thread_states(pid: int) -> frozenset[str]:
+    """Return the states of the live threads of a process."""
     states = set()
     try:
         for thread in Path(f"/proc/{pid}/task").iterdir():
@@ -94,7 +95,7 @@ def _thread_states(pid: str) -> frozenset[str]:
             states.add(_IN_FUSE if state == "D" and _waits_for_fuse(thread) else state)
     except (FileNotFoundError, ProcessLookupError):
         pass  # a thread or the process ended meanwhile
-    return frozenset(states)
+    return frozenset(states) - _GONE
 
 
 def _waits_for_fuse(thread: Path) -> bool:

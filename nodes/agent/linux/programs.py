@@ -8,6 +8,7 @@ import subprocess
 from harness.errors import HarnessError, MissingError
 
 _PACKAGES = {
+    **dict.fromkeys(("docker", "dockerd"), "docker.io"),
     "ip": "iproute2",
     "mkfs.ext4": "e2fsprogs",
     "nft": "nftables",

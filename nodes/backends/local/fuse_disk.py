@@ -11,16 +11,19 @@ import json
 import os
 import subprocess
 import threading
-from contextlib import suppress
+from abc import abstractmethod
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import Any
 
 from harness import interpreter
-from harness.errors import NodeError
+from harness.api.capabilities import DiskFault, DiskProbe, PowerControl
+from harness.errors import HarnessError, NodeError
 from harness.randomness import Draws
-from nodes.agent.injectors import mapper
-from nodes.agent.linux import kernel
-from nodes.agent.linux.disk import Ext4Disk
+from nodes.agent.injectors import mapper, own_files
+from nodes.agent.linux import extents, kernel
+from nodes.agent.linux.disk import DataDisk, Ext4Disk
 from nodes.agent.linux.extents import BLOCK
 from nodes.agent.linux.programs import last_line
 from nodes.backends.local import fuse_image
@@ -30,7 +33,7 @@ from nodes.backends.local.fuse_image import STALLED
 class FuseDisk(Ext4Disk):
     """An `Ext4Disk` that supports faults. The first call of `format` starts the FUSE server."""
 
-    def __init__(self, directory: Path, size_mb: int, draws: Draws) -> None:
+    def __init__(self, directory: Path, size_mb: int, draws: Draws | None = None) -> None:
         super().__init__(directory, size_mb, draws)
         self._backing = self.image.with_suffix(".fuse")
         self._log = directory / "fuse.log"
@@ -105,6 +108,91 @@ class FuseDisk(Ext4Disk):
             if reply := self._server.stdout.readline():
                 return json.loads(reply)
         raise NodeError(f"the FUSE server of {self._backing} has ended: {last_line(self._log.read_bytes())}")
+
+
+class FuseFaults(PowerControl):
+    """Implements the disk faults of a machine whose `disk` is a `FuseDisk`."""
+
+    name: str
+    disk: DataDisk
+
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
+        """Start a disk fault, unless the machine is off. Cutting the power or wiping the disk ends all faults."""
+        if mounted := self._mount_point:
+            if fault is DiskFault.FLUSH_ERROR:
+                async with self._using_disk():
+                    places = await asyncio.to_thread(extents.allocated, mounted)
+                await self._fuse.ask("locate", places)
+            await self._fuse.ask("begin", key, fault, amount)
+            if fault is DiskFault.FULL:
+                await self._fill()
+
+    async def heal_disk(self, key: str) -> bool:
+        fault = await self._fuse.ask("end", key)
+        if fault == DiskFault.FULL:
+            await self._fill()
+        return not await self._fuse.ask("amounts", fault)
+
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
+        effect_counts = await self._fuse.ask("effect_counts")
+        return {fault: effect_counts.get(fault, 0) for fault in DiskFault}
+
+    async def disk_use(self, fault: DiskFault) -> int:
+        """Return how many system calls `fault` has affected.
+
+        For FLUSH_ERROR, return how many writes and flushes the disk has failed instead.
+        """
+        if fault is DiskFault.FLUSH_ERROR:
+            return int(await self._fuse.ask("refusals"))
+        return (await self.disk_fault_counts())[fault]
+
+    async def probe_disk(self) -> DiskProbe:
+        # Run one probe at a time. On a full disk, one probe could otherwise use space that another has freed.
+        async with self._using_disk():
+            if mounted := self._mount_point:
+                lying = await self._fuse.ask("amounts", DiskFault.LYING_FLUSH)
+                fields = await asyncio.to_thread(own_files.probe, mounted)
+                if self._mount_point == mounted:
+                    return DiskProbe(**fields, durable=not lying)
+        raise NodeError(f"{self.name} has no power")
+
+    async def disk_needs_repair(self) -> bool:
+        probe = await self.probe_disk()
+        return bool(probe.error) and not probe.full
+
+    async def repair_disk(self) -> str:
+        await self.cut_power()
+        await self.restore_power()
+        return "ext4 has replayed its journal"
+
+    @property
+    @abstractmethod
+    def _mount_point(self) -> Path | None:
+        """The path at which the harness can access the disk, or None if the machine is off."""
+
+    @abstractmethod
+    def _using_disk(self) -> AbstractAsyncContextManager[None]:
+        """Return a context in which Acked alone can create and flush its own files on the disk."""
+
+    async def _fill(self) -> None:
+        """Fill the disk until it has only the free space that the strictest active FULL fault allows."""
+        async with self._using_disk():
+            free_bytes = min(await self._fuse.ask("amounts", DiskFault.FULL), default=None)
+            if (mounted := self._mount_point) is None:
+                return
+            try:
+                await asyncio.to_thread(own_files.fill, mounted, free_bytes)
+            except (OSError, HarnessError):
+                if self._mount_point == mounted:
+                    raise
+
+    @property
+    def _fuse(self) -> FuseDisk:
+        if not isinstance(self.disk, FuseDisk):
+            raise HarnessError(
+                f"the disk of {self.name} does not support faults: add FaultyDisk to the fault's `needs`"
+            )
+        return self.disk
 
 
 def why_no_fuse() -> str | None:

@@ -11,6 +11,7 @@ machine. It uses kernel tracepoints (perf_event_open(2)), so it does not interfe
 import ctypes
 import errno
 import fcntl
+import itertools
 import os
 import platform
 import struct
@@ -71,10 +72,10 @@ class FaultyImage:
         self.size = os.fstat(self._image).st_size
         self._journal = range(journal_start, journal_start + journal_length, BLOCK)
 
-    def watch(self, init: int) -> None:
-        """Start counting the system calls of a newly booted machine. `init` is the pid of its first process."""
+    def watch(self, init: int, *threads: int) -> None:
+        """Start counting the system calls of a machine, given its first process and all other existing threads."""
         # Open the new counter first, because the kernel is slow to close the only counter of a tracepoint.
-        old, self._counter, self._calls = self._counter, CallCounter(init), Calls()
+        old, self._counter, self._calls = self._counter, CallCounter((init, *threads)), Calls()
         if old is not None:
             old.close()
         self._init = init
@@ -266,16 +267,16 @@ _EVENTS = (
 
 
 class CallCounter:
-    """Counts the `Calls` of a process and of all descendants that it starts from now on. Raises OSError."""
+    """Counts the `Calls` of some threads and of all descendants that they start from now on. Raises OSError."""
 
-    def __init__(self, pid: int) -> None:
-        self._counters = [_open(event, condition, pid) for event, condition in _EVENTS]
+    def __init__(self, threads: tuple[int, ...]) -> None:
+        self._counters = [[_open(*event, thread) for thread in threads] for event in _EVENTS]
 
     def read(self) -> Calls:
-        return Calls(*(struct.unpack("Q", os.read(fd, 8))[0] for fd in self._counters))
+        return Calls(*(sum(struct.unpack("Q", os.read(fd, 8))[0] for fd in fds) for fds in self._counters))
 
     def close(self) -> None:
-        for fd in self._counters:
+        for fd in itertools.chain(*self._counters):
             os.close(fd)
 
 

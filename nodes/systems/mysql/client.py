@@ -19,7 +19,7 @@ CREATE_TABLE = (
     "CREATE TABLE {table} (name VARBINARY(3000) PRIMARY KEY, elements LONGTEXT NOT NULL) ENGINE=InnoDB"
 )
 
-_APPEND = "INSERT INTO {table} VALUES (%s, %s) ON DUPLICATE KEY UPDATE elements = CONCAT(elements, ' ', %s)"
+APPEND = "INSERT INTO {table} VALUES (%s, %s) ON DUPLICATE KEY UPDATE elements = CONCAT(elements, ' ', %s)"
 _INCREMENT = (
     "INSERT INTO {table} VALUES (%s, %s) ON DUPLICATE KEY UPDATE elements = CAST(elements AS SIGNED) + %s"
 )
@@ -51,7 +51,7 @@ class MySQLClient:
         self._connection: aiomysql.Connection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
-        await self.execute(_APPEND.format(table=self._table), key, element, element)
+        await self.execute(APPEND.format(table=self._table), key, element, element)
         return Reply(node=self._node)
 
     async def get(self, key: str) -> Reply:

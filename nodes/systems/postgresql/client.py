@@ -114,7 +114,7 @@ def _encode(statement: str, arguments: int, encoding: str) -> bytes:
 TABLE = "acked_lists"
 CREATE_TABLE = "CREATE TABLE {table} (key text PRIMARY KEY, elements bigint[] NOT NULL)"
 
-_APPEND = (
+APPEND = (
     "INSERT INTO {table} AS list VALUES (%s, ARRAY[%s::bigint])"
     " ON CONFLICT (key) DO UPDATE SET elements = list.elements || EXCLUDED.elements"
 )
@@ -159,7 +159,7 @@ class PostgresClient:
         self._warned = False
 
     async def append(self, key: str, element: int) -> Reply:
-        await self.execute(_APPEND.format(table=self._table), key, element)
+        await self.execute(APPEND.format(table=self._table), key, element)
         return Reply(node=self._node, degraded=self._warned and not self._ignore_warnings)
 
     async def get(self, key: str) -> Reply:

@@ -26,12 +26,21 @@ class ReplicaWait(Struct, frozen=True, kw_only=True):
 class RedisClient:
     """A client of one server. It connects on first use, and again after an error."""
 
-    def __init__(self, machine: Machine, port: int, wait: ReplicaWait | None, password: str = "") -> None:
-        self._password = password
-        self._address = machine.address
+    def __init__(
+        self,
+        node: str,
+        address: str,
+        port: int,
+        *,
+        wait: ReplicaWait | None = None,
+        password: str = "",
+        user: str = "",
+    ) -> None:
+        self._login = password, user
+        self._address = address
         self._port = port
         self._wait = wait
-        self._node = machine.name
+        self._node = node
         self._connection: RedisConnection | None = None
 
     async def append(self, key: str, element: int) -> Reply:
@@ -58,7 +67,7 @@ class RedisClient:
     async def _execute(self, *command: str | int) -> Any:
         if self._connection is None or self._connection.closed:
             try:
-                self._connection = await RedisConnection.open(self._address, self._port, self._password)
+                self._connection = await RedisConnection.open(self._address, self._port, *self._login)
                 await self._connection.exchange("PING")
             except (NodeError, OSError, ErrorReply) as error:
                 await self.close()
@@ -93,12 +102,12 @@ class RedisConnection:
         self.closed = False
 
     @classmethod
-    async def open(cls, address: str, port: int, password: str) -> Self:
+    async def open(cls, address: str, port: int, password: str, user: str = "") -> Self:
         """Connect, and log in if there is a password. Raises OSError or ErrorReply."""
         connection = cls(*await asyncio.open_connection(address, port))
         if password:
             try:
-                await connection.exchange("AUTH", password)
+                await connection.exchange("AUTH", *filter(None, (user, password)))
             except ErrorReply:
                 connection.close()
                 raise

@@ -220,9 +220,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
 
     def client(self, node: str) -> RedisClient:
         server = self._servers[node]
-        return RedisClient(
-            server.machine, server.port, self._wait if self._wait.replicas else None, server.password
-        )
+        wait = self._wait if self._wait.replicas else None
+        return RedisClient(node, server.machine.address, server.port, wait=wait, password=server.password)
 
     async def route(self, turn: int, current: str | None) -> str:
         """Keep a client on its server until a command fails. Then look up the current primary."""

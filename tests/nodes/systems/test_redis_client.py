@@ -1,7 +1,6 @@
 """The outcomes that the client of Redis reports, against a server that answers from a script."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
@@ -27,11 +26,9 @@ def converse(calls, *answers, **options):
                     break
         writer.close()
 
-    machine = SimpleNamespace(name="n1", address="127.0.0.1")
-
     async def main():
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server, asyncio.timeout(30):
-            client = RedisClient(machine, server.sockets[0].getsockname()[1], **{"wait": None, **options})
+            client = RedisClient("n1", "127.0.0.1", server.sockets[0].getsockname()[1], **options)
             await calls(client, commands)
             await client.close()
             await asyncio.gather(*handlers)

@@ -1,0 +1,57 @@
+"""The scenario field `compose`, which describes a user's own deployment of containers."""
+
+import itertools
+import os
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from harness import masking
+from harness.errors import UsageError
+
+COMPOSE = "compose"
+"""The name of the field, and of the system and the backend that it selects."""
+
+URL_VARIABLE = "ACKED_URL"
+
+
+class Compose(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A deployment. A container is named after its service, with a suffix such as `-2` if that is scaled."""
+
+    files: tuple[str, ...]
+    """The absolute paths of the Compose files. Later files override earlier ones."""
+    url: str = ""
+    """The URL with which the application connects. Its hosts are service names."""
+    url_env: str = URL_VARIABLE
+    """The environment variable that holds the URL, if `url` is empty."""
+    images: tuple[str, ...] = ()
+    """The absolute paths of image archives, in the format of `docker save`."""
+    setup: str = ""
+    """A command that configures the deployment after its containers have started."""
+    failover_timeout_s: float = 90.0
+    """How long the deployment may take to replace its primary."""
+    primary_query: str = ""
+    """An SQL query that returns true on a primary. By default, a primary is a server that is not read-only."""
+    nodes: tuple[str, ...] = ()
+    """The containers that store the data."""
+    proxies: tuple[str, ...] = ()
+    """The containers that forward client connections. A partition leaves them on the side of the clients."""
+    others: tuple[str, ...] | None = None
+    """The other containers that keep running, such as etcd. None until Acked has inspected the deployment."""
+
+    def read_url(self) -> str:
+        """Return the URL, including its password. Raises UsageError if there is none."""
+        if url := self.url or masking.read_original().get(self.url_env):
+            return url
+        raise UsageError(
+            f"the deployment needs a URL, such as postgresql://app@proxy:5000/app. Give it with --url, or in the "
+            f"environment variable {self.url_env}. Acked does not save the URL, because it may contain a password."
+        )
+
+    def export_url(self) -> "Compose":
+        """Move the URL into this process's environment, and return a record that is safe to save with results."""
+        if not self.url:
+            return self
+        names = itertools.chain([self.url_env], (f"{self.url_env}_{number}" for number in itertools.count(2)))
+        name = next(each for each in names if os.environ.setdefault(each, self.url) == self.url)
+        return replace(self, url="", url_env=name)

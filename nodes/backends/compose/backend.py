@@ -1,0 +1,284 @@
+"""Creates a user's deployment for one run, with its containers as the machines of a cluster.
+
+The database nodes and the other long-running containers, such as etcd, are machines. Proxies belong to the
+clients' side of the network. Containers that run once and exit are never the target of a fault.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import resource
+import shlex
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import ClassVar, NamedTuple
+
+from harness import files
+from harness.api import Backend, ClusterConfig, FaultyDisk, UnexpectedExit, sharing, together
+from harness.api.compose import COMPOSE, Compose
+from harness.api.machine import CLIENTS, Check, require
+from harness.api.planning import DefaultMatrix
+from harness.errors import MissingError, NodeError, UsageError
+from harness.history.record.run_directory import LOGS
+from harness.masking import Mask
+from harness.tasks import cancel_and_wait
+from nodes.agent.linux import kernel
+from nodes.agent.linux.disk import Ext4Disk, why_no_ext4
+from nodes.agent.linux.probe import connects
+from nodes.agent.linux.programs import find
+from nodes.backends.compose import project, storage, user_engine
+from nodes.backends.compose.container import Container
+from nodes.backends.compose.engine import Engine, remove_abandoned_groups
+from nodes.backends.compose.machine import ContainerMachine
+from nodes.backends.compose.network import AddressSwitch
+from nodes.backends.local import namespaces
+from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
+from nodes.backends.local.network import PROBE_PORT
+
+_LOG_LINES = 4
+"""How many lines of each container's log an error message quotes."""
+
+
+class _Inputs(NamedTuple):
+    """What a run takes from the host before it enters its own namespaces."""
+
+    deployment: Compose
+    project: project.Project
+    mask: Mask
+    engine: Engine
+    program: str
+    images: Path
+    archives: Sequence[tuple[Path, str]]
+
+
+class ComposeBackend(Backend):
+    """The containers of your own Compose file, in a private Docker engine."""
+
+    no_shell = ContainerMachine.no_shell
+    _inputs: ClassVar[_Inputs | None] = None
+    """Set by `enter`, which applies to the whole process."""
+
+    def __init__(self, deployment: Compose | None = None) -> None:
+        self._deployment = deployment
+
+    def for_deployment(self, deployment: Compose) -> "ComposeBackend":
+        return ComposeBackend(deployment)
+
+    def probe_host(self, directory: Path) -> Sequence[Check]:
+        return list(_requirements())
+
+    def default_matrix(self) -> DefaultMatrix:
+        return DefaultMatrix(time_limit_s=12.0, server_timeout_s=3.0, rate=100.0)
+
+    def enter(self) -> None:
+        """Read the Compose files and export their images, and then enter new namespaces."""
+        require(_requirements())
+        if deployment := self._deployment:
+            remove_abandoned_groups()
+            program = user_engine.find_compose()
+            config = user_engine.read_config(program, deployment)
+            mask = user_engine.mask_for(deployment, config)
+            directory = sharing.directory().resolve() / f"compose-{os.getpid()}"
+            directory.mkdir()
+            key = hashlib.sha256(repr((deployment.files, deployment.images)).encode()).hexdigest()
+            images = directory.with_name(f"images-{key}")
+            archives = (
+                []
+                if images.exists()
+                else list(user_engine.export_images(program, deployment, config, directory))
+            )
+            engine = Engine(directory, os.getpid())
+            ComposeBackend._inputs = _Inputs(
+                deployment, project.rewrite(config), mask, engine, program, images, archives
+            )
+        _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(
+            resource.RLIMIT_NOFILE, (most_files, most_files)
+        )  # disk faults need four per thread
+        namespaces.enter()
+
+    def cluster(self, config: ClusterConfig) -> "ComposeCluster":
+        return ComposeCluster(config, self._inputs)
+
+
+class ComposeCluster(AddressSwitch):
+    """A deployment. `up` creates its containers, and `start_containers` starts them."""
+
+    backend, exposed = COMPOSE, ""
+    patience_s = 10.0
+
+    def __init__(self, config: ClusterConfig, inputs: _Inputs | None) -> None:
+        super().__init__((*config.names, CLIENTS))
+        self._config, self._given = config, inputs
+        self._undo = contextlib.AsyncExitStack()
+        self.machines = {name: ContainerMachine(name, config, self) for name in config.names}
+        self.missing = {FaultyDisk.__name__: why} if (why := why_no_fuse()) else {}
+        self.containers: Mapping[str, Container] = {}
+        self.notes: Sequence[str] = ()
+        """Tells the user which of the host's directories the containers do not see."""
+
+    async def up(self) -> None:
+        """Start the engine, and create the disks and the containers. Raises an AckedError."""
+        inputs = self._inputs
+        engine, services = inputs.engine, inputs.project.services
+        self._undo.callback(shutil.rmtree, engine.directory, ignore_errors=True)
+        self.containers = {name: Container(service, engine) for name, service in services.items()}
+        proxies = [each for name in inputs.deployment.proxies for each in self.resolve(name)]
+        clients = {
+            *inputs.project.gateways.values(),
+            *(ip for each in proxies for ip in each.service.addresses.values()),
+        }
+        addresses = {name: set(self.resolve(name)[0].service.addresses.values()) for name in self.machines}
+        await self._create_table({**addresses, CLIENTS: clients.difference(*addresses.values())})
+        if why := why_no_ext4(engine.directory):
+            raise MissingError(f"Acked cannot put the data on a disk that loses power: {why}")
+        self._undo.push_async_callback(engine.stop)
+        await engine.start(inputs.program, inputs.images, inputs.archives)
+        await together(map(self._install, self.machines.values()))
+        await self._create_containers()
+        self._undo.push_async_callback(lambda: together(map(self._save_log, self.containers.values())))
+        await together(machine.move_layers() for machine in self.machines.values())
+
+    async def down(self) -> None:
+        await self._undo.aclose()
+
+    async def start_containers(self) -> None:
+        """Start the containers in the order of their dependencies. Raises NodeError."""
+        await self._inputs.engine.docker("compose", "up", "--detach", "--no-recreate")
+
+    async def run_setup(self) -> None:
+        """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
+        deployment = self._inputs.deployment
+        try:
+            await self._inputs.engine.run(
+                *shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent
+            )
+        except (OSError, ValueError) as error:
+            raise UsageError(f"the set-up command cannot be run: {error}") from error
+
+    def report_exits(self) -> None:
+        """From now on, report each container that exits although Acked has not stopped it."""
+        self._undo.push_async_callback(cancel_and_wait, asyncio.create_task(self._report_exits()))
+
+    def resolve(self, host: str) -> list[Container]:
+        """Return the containers that have a name or an address. Raises UsageError if there is none."""
+        if found := [each for each in self.containers.values() if host.lower() in each.service.aliases]:
+            return sorted(found, key=lambda each: each.name != host)
+        file = self._inputs.deployment.files[0]
+        raise UsageError(f'{file} has no service "{host}". Its services are {", ".join(self.containers)}.')
+
+    async def explain(self, problem: str) -> NodeError:
+        """Return an error that adds the state and the last log lines of the containers to `problem`."""
+        lines = []
+        states = await together(each.state() for each in self.containers.values())
+        for each, state in zip(self.containers.values(), states, strict=True):
+            log = self._inputs.mask.text(await each.log(f"--tail={_LOG_LINES}"))
+            lines += [
+                f"  {each.name} ({state})",
+                *(f"    {line[:200]}" for line in log.splitlines() if line.strip()),
+            ]
+        return NodeError("\n".join((self._inputs.mask.text(problem), *lines)))
+
+    async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:
+        machines = [self.machines[name] for name in (source, target) if name != CLIENTS]
+        own, theirs = (
+            self._inputs.project.gateways if name == CLIENTS else self.containers[name].service.addresses
+            for name in (source, target)
+        )
+        pids = await together(each.alive() for each in machines)
+        if all(pids) and (networks := sorted(own.keys() & theirs.keys())):
+            namespace = Path(f"/proc/{'self' if source == CLIENTS else pids[0][0]}/ns/net")
+            with contextlib.suppress(FileNotFoundError), kernel.opened(namespace) as netns:
+                return await connects(theirs[networks[0]], PROBE_PORT, netns=netns, timeout_s=timeout_s)
+        # A stopped container has no network interface to test, and neither have two without a common network.
+        powered = all(await together(each.powered() for each in machines))
+        return powered and self._applied.isdisjoint({(source, target), (target, source)})
+
+    @property
+    def _inputs(self) -> _Inputs:
+        if self._given is None:
+            raise UsageError(ComposeBackend.no_shell)
+        return self._given
+
+    async def _install(self, machine: ContainerMachine) -> None:
+        engine, needs = self._inputs.engine, self._config.needs
+        faulty = not self.missing and (needs is None or FaultyDisk in needs)
+        disk = (FuseDisk if faulty else Ext4Disk)(
+            engine.directory / "machines" / machine.name, self._config.disk_mb
+        )
+        host = self.containers[machine.name].service.host
+        members = [each for each in self.containers.values() if each.service.host == host]
+        await machine.install(sorted(members, key=lambda each: each.name != host), engine, disk)
+
+    async def _create_containers(self) -> None:
+        engine, document, volumes = self._inputs.engine, self._inputs.project.document, {}
+        for name, service in document["services"].items():
+            image = await engine.inspect("image", service["image"])
+            self.containers[name].image = f"{service['image']} {image['Id']}"
+            volumes[name] = (image["Config"] or {}).get("Volumes") or ()
+        disks = {
+            each.name: owner.disk.directory for owner in self.machines.values() for each in owner.containers
+        }
+        self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
+        files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
+        await engine.docker("compose", "create")
+
+    async def _report_exits(self) -> None:
+        argv = ("docker", "events", "--filter=event=die", "--format={{json .Actor.Attributes}}")
+        events = await asyncio.create_subprocess_exec(
+            *argv, stdout=subprocess.PIPE, env=self._inputs.engine.environment
+        )
+        report = self._config.on_unexpected_exit
+        assert events.stdout and report, "a run records unexpected exits"
+        members = {
+            each.service.container: (name, each)
+            for name, own in self.machines.items()
+            for each in own.containers
+        }
+        async for line in events.stdout:
+            event, at_ns = json.loads(line), time.monotonic_ns()
+            node, container = members.get(event["name"], ("", None))
+            if container and not container.held_down:
+                reason = self._inputs.mask.text(await container.log("--tail=1")).strip()
+                log, status = _log_path(container), int(event["exitCode"])
+                report(
+                    UnexpectedExit(
+                        node=node,
+                        process="the container",
+                        at_ns=at_ns,
+                        status=status,
+                        last_line=reason,
+                        log=log,
+                    )
+                )
+
+    async def _save_log(self, container: Container) -> None:
+        text = await asyncio.to_thread(self._inputs.mask.text, await container.log("--timestamps"))
+        path = self._config.directory / _log_path(container)
+        with files.explain_write_errors(path):
+            files.claim(path).parent.mkdir(parents=True, exist_ok=True)
+        files.write(path, text.encode())
+
+
+def _log_path(container: Container) -> str:
+    return f"{LOGS}/{container.name}/container.log"
+
+
+def _requirements() -> Iterator[Check]:
+    root = os.geteuid() == 0
+    yield Check("root", root, "yes" if root else "a private Docker engine needs root: use sudo", needed=True)
+    programs: dict[str, Callable[[], str]] = {
+        name: partial(find, name) for name in ("ip", "nft", "mkfs.ext4", "dockerd", "containerd", "docker")
+    }
+    for name, look_up in {**programs, "Docker Compose": user_engine.find_compose}.items():
+        try:
+            yield Check(name, True, look_up(), needed=True)
+        except MissingError as error:
+            yield Check(name, False, str(error), needed=True)
+            return

@@ -1,0 +1,102 @@
+"""Observes one container from outside, through Docker and /proc. Nothing is installed or run in the container."""
+
+import os
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from nodes.backends.compose.engine import Engine
+from nodes.backends.compose.project import Service
+
+_LISTENING = "0A"
+"""The state of a listening socket in /proc/net/tcp."""
+
+
+class Container:
+    """The container of a service. All pids are those of the harness's PID namespace."""
+
+    def __init__(self, service: Service, engine: Engine) -> None:
+        self.service, self.name, self._engine = service, service.name, engine
+        self.address = next(iter(service.addresses.values()), "")
+        self.image = ""
+        """The name and the ID of the image."""
+        self.held_down = False
+        """Whether Acked has stopped the container, so that its exit is expected."""
+        self._init = 0
+
+    async def processes(self) -> list[int]:
+        """Return the main process and its descendants, parents first. Health checks are not among them."""
+        if not (pids := _tree(self._init)) and not self.held_down:  # Docker may have restarted the container
+            self._init = (await self._engine.inspect("container", self.service.container))["State"]["Pid"]
+            pids = _tree(self._init)
+        return pids
+
+    async def state(self) -> str:
+        """Return `running`, `finished`, `exited with status N`, or another of Docker's states or health states."""
+        state = (await self._engine.inspect("container", self.service.container))["State"]
+        if state["Status"] == "exited":
+            return f"exited with status {state['ExitCode']}" if state["ExitCode"] else "finished"
+        health = state.get("Health", {}).get("Status", "healthy")
+        return str(health if state["Status"] == "running" and health != "healthy" else state["Status"])
+
+    async def log(self, *options: str) -> str:
+        """Return the output of `docker logs`. Secrets are not masked."""
+        return await self._engine.run("docker", "logs", *options, self.service.container, merged=True)
+
+
+def program_of(pid: int) -> tuple[str, str]:
+    """Return the name and the command line of a process. Both are empty if it has exited."""
+    return _read(f"/proc/{pid}/comm").strip(), _read(f"/proc/{pid}/cmdline").replace("\0", " ")
+
+
+def threads_of(pids: Collection[int]) -> list[int]:
+    """Return the thread ids of stopped processes."""
+    return [int(each.name) for pid in pids for each in Path(f"/proc/{pid}/task").iterdir()]
+
+
+def listening_ports(pids: Collection[int]) -> set[int]:
+    """Return the TCP ports on which these processes of one container listen."""
+    sockets = {target for pid in pids for _, target in _descriptors(pid)}
+    tables = (_read(f"/proc/{min(pids, default=0)}/net/{name}") for name in ("tcp", "tcp6"))
+    rows = (line.split() for table in tables for line in table.splitlines()[1:])
+    return {int(row[1][-4:], 16) for row in rows if row[3] == _LISTENING and f"socket:[{row[9]}]" in sockets}
+
+
+def data_paths(pid: int) -> Iterator[tuple[str, int]]:
+    """Yield the path and device of a server's working directory and of the files that it writes, except logs."""
+    with suppress(OSError):
+        yield str((directory := Path(f"/proc/{pid}/cwd")).readlink()), directory.stat().st_dev
+    for link, target in _descriptors(pid):
+        with suppress(OSError):
+            if (
+                link.lstat().st_mode & 0o200
+                and link.is_file()
+                and not target.endswith((".log", ".err", ".csv"))
+            ):
+                yield target, link.stat().st_dev
+
+
+def _descriptors(pid: int) -> Iterator[tuple[Path, str]]:
+    with suppress(OSError):
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(OSError):
+                yield link, str(link.readlink())
+
+
+def _tree(root: int) -> list[int]:
+    parents = {}
+    for name in filter(str.isdecimal, os.listdir("/proc")):  # noqa: PTH208 - paths would triple the time
+        fields = _read(f"/proc/{name}/stat").rpartition(")")[2].split()
+        if fields and fields[0] not in "ZX":
+            parents[int(name)] = int(fields[1])
+    pids = [root] if root in parents else []
+    for pid in pids:
+        pids += [child for child, parent in parents.items() if parent == pid]
+    return pids
+
+
+def _read(path: str) -> str:
+    try:
+        return Path(path).read_text(errors="replace")
+    except OSError:  # the process has exited
+        return ""

@@ -1,0 +1,225 @@
+"""A private Docker engine, which exists for one run.
+
+The engine runs in the run's own network, mount and PID namespaces (see `nodes.backends.local.namespaces`). It has
+no route to the outside, and its processes and mounts disappear even if Acked is killed. Only control groups
+outlive the namespaces. They are named after the run's process, so that a later run can remove them.
+
+Acked uses Docker's command line, and relies on two undocumented details of the storage driver overlay2. Images
+are in the directories `image` and `overlay2`, which lets the runs of one command share them. A container's
+writable layer is in the directories `diff` and `work`, which lets Acked move it to another disk.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from harness import masking
+from harness.errors import MissingError, NodeError
+from nodes.agent.linux import kernel
+from nodes.agent.linux.programs import feed, find, last_line, search_path
+from nodes.backends.local import namespaces
+
+_START_S = 60.0
+_CONTAINERD = "/run/containerd/containerd.sock"
+_DNS = "169.254.0.53"
+_GROUP = "acked-compose-"
+
+
+class Engine:
+    """An engine that keeps its files in `directory`. `owner` is the pid of the run's process on the host."""
+
+    def __init__(self, directory: Path, owner: int) -> None:
+        self.directory, self._owner = directory, owner
+        self._daemons: list[subprocess.Popen[bytes]] = []
+        self._resolver: asyncio.BaseTransport | None = None
+        inherited = masking.read_original().items()
+        self.environment = {
+            name: value for name, value in inherited if not name.startswith(("DOCKER_", "COMPOSE_"))
+        }
+        self.environment |= {
+            "PATH": search_path(),
+            "DOCKER_HOST": "unix:///run/docker.sock",
+            "DOCKER_CONFIG": str(directory / "client"),
+            "COMPOSE_FILE": str(directory / "compose.json"),
+        }
+
+    async def start(self, compose: str, images: Path, archives: Iterable[tuple[Path, str]]) -> None:
+        """Start the engine, with the program `compose` as its plugin. Raises MissingError or NodeError.
+
+        The images come from the directory `images`. If it does not exist, `archives` are loaded and saved there.
+        """
+        assert namespaces.entered(), "the engine must not share the host's network or /run"
+        plugins = self.directory / "client" / "cli-plugins"
+        plugins.mkdir(parents=True)
+        (plugins / "docker-compose").symlink_to(compose)
+        if cached := await asyncio.to_thread(images.exists):
+            await self._copy_images(images, self.directory / "data")
+        await feed(f"address add {_DNS}/32 dev lo", "ip", "-batch", "-")
+        self._resolver, _ = await asyncio.get_running_loop().create_datagram_endpoint(
+            _EmptyResolver, (_DNS, 53)
+        )
+        # Otherwise Docker turns its directory into a mount, which hard links cannot cross. This namespace's mounts
+        # are already detached from those of the host.
+        await self.run("mount", "--make-rshared", "/")
+        self._start_daemons()
+        await self._wait_until_ready()
+        if not cached:
+            for archive, tag in archives:
+                loaded = await self.docker("load", "--quiet", f"--input={archive}")
+                if tag:
+                    await self.docker("tag", loaded.split()[-1], tag)
+            await self._copy_images(self.directory / "data", draft := self.directory / "images")
+            with contextlib.suppress(OSError):  # another run has saved the images meanwhile
+                draft.rename(images)
+
+    async def stop(self) -> None:
+        """Kill the engine and its containers, and remove their mounts and control groups. Idempotent."""
+        if self._resolver:
+            self._resolver.close()
+        if not self._daemons:
+            return
+        # The engine's helper processes detach from their parent, so this kills the rest of the PID namespace.
+        assert namespaces.entered() and os.getppid() == 1, (
+            "every process in this namespace belongs to the run"
+        )
+        os.kill(-1, signal.SIGKILL)
+        while self._daemons:
+            self._daemons.pop().wait()
+        for path in _mounts_below(self.directory):
+            with contextlib.suppress(OSError):  # it was unmounted together with its parent
+                kernel.unmount(path)
+        while not _remove_groups(self._owner):  # noqa: ASYNC110 - the killed processes are still exiting
+            await asyncio.sleep(0.05)
+
+    async def docker(self, *arguments: str) -> str:
+        """Run the Docker client, and return its output. Raises NodeError."""
+        return await self.run("docker", *arguments)
+
+    async def inspect(self, kind: str, name: str) -> Any:
+        """Return Docker's description of a container or an image."""
+        return json.loads(await self.docker(kind, "inspect", name))[0]
+
+    async def run(self, *argv: str, cwd: Path | None = None, merged: bool = False) -> str:
+        """Run a program that may use this engine. Return its output, with `merged` including standard error."""
+        process = await asyncio.create_subprocess_exec(
+            *argv,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT if merged else subprocess.PIPE,
+            env=self.environment,
+            cwd=cwd or self.directory,
+        )
+        try:
+            output, errors = await process.communicate()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+        if process.returncode != 0:
+            reason = last_line(errors or output) or f"exit status {process.returncode}"
+            raise NodeError(f"`{' '.join(argv[:2])}` failed: {reason}")
+        return output.decode(errors="replace")
+
+    def _start_daemons(self) -> None:
+        # Routing between the project's networks would bypass partitions.
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
+        if Path("/etc/docker").exists():  # Docker 20.10 writes key.json there
+            kernel.mount("tmpfs", "/etc/docker", "tmpfs")
+        settings = {
+            "data-root": str(self.directory / "data"),
+            "containerd": _CONTAINERD,
+            "storage-driver": "overlay2",
+            "features": {"containerd-snapshotter": False},
+            "exec-opts": ["native.cgroupdriver=cgroupfs"],
+            "cgroup-parent": f"{_GROUP}{self._owner}",
+            "bridge": "none",
+            "host-gateway-ip": _DNS,
+            "dns": [_DNS],
+            "log-opts": {"max-size": "16m", "max-file": "2"},
+            **dict.fromkeys(("iptables", "ip6tables", "ip-forward", "ip-masq"), False),
+        }
+        (self.directory / "daemon.json").write_text(json.dumps(settings))
+        # These two plugins would create directories on the host.
+        (self.directory / "containerd.toml").write_text(
+            'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]\n'
+        )
+        containerd = (
+            find("containerd"),
+            "--config=containerd.toml",
+            f"--root={self.directory / 'containerd'}",
+        )
+        for argv in (containerd, (find("dockerd"), "--config-file=daemon.json")):
+            with (self.directory / "engine.log").open("ab") as log:
+                options: Any = {
+                    "cwd": self.directory,
+                    "env": {"PATH": search_path()},
+                    "stdout": log,
+                    "stderr": log,
+                }
+                self._daemons.append(subprocess.Popen(argv, stdin=subprocess.DEVNULL, **options))
+
+    async def _wait_until_ready(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_START_S):
+                while all(daemon.poll() is None for daemon in self._daemons):
+                    with contextlib.suppress(NodeError):
+                        await self.docker("version")
+                        return
+                    await asyncio.sleep(0.2)
+        reason = last_line((self.directory / "engine.log").read_bytes())
+        raise MissingError(
+            f"Acked's private Docker engine did not start: {reason}. "
+            "It needs Docker 20.10 or later, and a TMPDIR on a file system that supports overlay2, such as ext4."
+        )
+
+    async def _copy_images(self, source: Path, target: Path) -> None:
+        await asyncio.to_thread(target.mkdir, mode=0o710)
+        await self.run("cp", "--archive", str(source / "image"), str(target))
+        await self.run("cp", "--archive", "--link", str(source / "overlay2"), str(target))
+
+
+class _EmptyResolver(asyncio.DatagramProtocol):
+    """A DNS server that knows no names. Without one, looking up a stopped container would block for seconds."""
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport = transport
+
+    def datagram_received(self, data: bytes, addr: Any) -> None:
+        self._transport.sendto(
+            data[:2] + b"\x81\x83" + data[4:], addr
+        )  # these flags mean NXDOMAIN (RFC 1035)
+
+
+def remove_abandoned_groups() -> None:
+    """Remove the control groups of runs that were killed. Call this before entering a PID namespace."""
+    for owner in {owner for owner, _ in _groups()}:
+        if not Path(f"/proc/{owner}/exe").exists():
+            _remove_groups(owner)
+
+
+def _remove_groups(owner: int) -> bool:
+    """Remove the empty control groups of a run, and return whether none remains."""
+    groups = [path for each, path in _groups() if each == owner]
+    for path in groups:
+        with contextlib.suppress(OSError):
+            path.rmdir()
+    return not any(path.exists() for path in groups)
+
+
+def _groups() -> Iterator[tuple[int, Path]]:
+    for path, _, _ in os.walk("/sys/fs/cgroup", topdown=False):
+        if found := re.search(rf"/{_GROUP}(\d+)(/|$)", path):
+            yield int(found[1]), Path(path)
+
+
+def _mounts_below(directory: Path) -> Iterator[str]:
+    for line in reversed(Path("/proc/self/mounts").read_text(errors="surrogateescape").splitlines()):
+        path = re.sub(r"\\(\d{3})", lambda code: chr(int(code[1], 8)), line.split(" ")[1])
+        if Path(path).is_relative_to(directory):
+            yield path

@@ -1,0 +1,214 @@
+"""A machine of the backend `compose`: one container with its sidecars, and one disk.
+
+The disk is an ext4 file system on a loop device. It holds the containers' volumes and writable layers, so a power
+cut drops unflushed data wherever the server keeps it. A wipe restores the contents that the disk had before the
+containers first started.
+"""
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from harness.api import ClusterConfig, DiskFault, MissingError, NodeError, together
+from harness.tasks import run_to_completion
+from nodes.agent.linux import kernel, procfs
+from nodes.agent.linux.disk import Ext4Disk
+from nodes.backends.compose.container import Container, data_paths, threads_of
+from nodes.backends.compose.engine import Engine
+from nodes.backends.compose.network import AddressSwitch
+from nodes.backends.external import ExternalMachine
+from nodes.backends.local.fuse_disk import FuseFaults
+
+
+class ContainerMachine(ExternalMachine, FuseFaults):
+    """A machine without a shell. Call `install` and `move_layers` before its containers start."""
+
+    no_shell = "the backend compose runs only the containers of a Compose file: use --compose"
+
+    def __init__(self, name: str, config: ClusterConfig, switch: AddressSwitch) -> None:
+        super().__init__(name)
+        self._switch, self._on_action = switch, config.on_action
+        self._changing = asyncio.Lock()
+        self._powered, self._mounted, self._paused = True, False, False
+        self._watched_pid = 0
+        self._shared_data = ""
+
+    async def install(self, containers: Sequence[Container], engine: Engine, disk: Ext4Disk) -> None:
+        """Format and mount the disk. The first of the `containers` owns the network namespace."""
+        self.containers, self._engine, self.disk = containers, engine, disk
+        self._blank = disk.directory.with_name("blank")
+        await asyncio.to_thread(disk.format)
+        await self._mount()
+
+    async def move_layers(self) -> None:
+        """Move the writable layers of the newly created containers to the disk. Raises MissingError."""
+        for each in self.containers:
+            driver = (await self._engine.inspect("container", each.service.container)).get(
+                "GraphDriver"
+            ) or {}
+            if driver.get("Name") != "overlay2":
+                raise MissingError(
+                    "Acked cannot cut the power in this Docker engine, because it does not use overlay2."
+                )
+            for part in (Path(driver["Data"][key]) for key in ("UpperDir", "WorkDir")):
+                moved = self.disk.directory / f"{part.name}-{each.name}"
+                await self._engine.run("mv", str(part), str(moved))
+                part.symlink_to(moved)
+        await self._engine.run("cp", "--archive", str(self.disk.directory), str(self._blank))
+
+    async def flush_disk(self) -> None:
+        """Flush everything that has been written so far."""
+        with kernel.opened(self.disk.directory) as descriptor:
+            await asyncio.to_thread(kernel.flush_file_system, descriptor)
+
+    def locate_data(self, servers: Iterable[int]) -> None:
+        """Refuse all later disk faults if these server processes keep data in shared storage."""
+        shared = self._engine.directory.stat().st_dev
+        self._shared_data = next(
+            (path for pid in servers for path, on in data_paths(pid) if on == shared), ""
+        )
+
+    async def alive(self) -> Sequence[int]:
+        return [pid for each in self.containers for pid in await each.processes()]
+
+    async def boot(self) -> None:
+        """Start the containers that Acked has stopped or that have exited."""
+        await self._change("start", self._start)
+
+    async def terminate(self, name: str = "", *, by: int = signal.SIGTERM) -> None:  # type: ignore[override]
+        """Send each container its own stop signal, and wait for its exit. The caller must limit the wait."""
+        if by:
+            self._on_action(self.name, "stop")
+            await self._hold_down("stop", "-t", "-1")
+
+    async def kill(self) -> Collection[int]:
+        pids = await self.alive()
+        await self._change("kill", self._kill)
+        return pids
+
+    async def pause(self) -> None:
+        # `docker pause` fails during a slow flush, and with cgroup v1 its processes would survive a killed run.
+        self._paused = True
+        while (pids := await self.alive()) and not await self.stopped():
+            _send(signal.SIGSTOP, pids)
+            await asyncio.sleep(0.002)
+
+    async def resume(self) -> None:
+        self._paused = False
+        _send(signal.SIGCONT, reversed(await self.alive()))  # `su` stops itself if it sees a stopped child
+
+    async def stopped(self) -> bool:
+        states = {pid: procfs.thread_states(pid) for pid in await self.alive()}
+        return bool(states) and procfs.all_stopped(states)
+
+    async def cut_power(self) -> None:
+        self._require_own_data()
+        await self._change("cut the power", self._switch_off)
+
+    async def restore_power(self) -> None:
+        await self._change("restore the power", self._switch_on)
+
+    async def powered(self) -> bool:
+        return self._powered
+
+    async def wipe(self) -> None:
+        self._require_own_data()
+        await self._change("wipe the disk", self._wipe)
+
+    async def disk_identity(self) -> str:
+        return self.disk.identity()
+
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
+        self._require_own_data()
+        if fault is not DiskFault.VOLATILE and (pids := await self.alive()) and pids[0] != self._watched_pid:
+            # The disk counts flushes as they begin and end, so none may be in progress when the count starts.
+            was_paused, self._watched_pid = self._paused, pids[0]
+            try:
+                await self.pause()
+                await self._fuse.ask("watch", *threads_of(await self.alive()))
+            finally:
+                if not was_paused:
+                    await self.resume()
+        await super().break_disk(key, fault, amount=amount)
+
+    @property
+    def _mount_point(self) -> Path | None:
+        return self.disk.directory if self._powered else None
+
+    def _using_disk(self) -> asyncio.Lock:
+        return self._changing
+
+    def _require_own_data(self) -> None:
+        if self._shared_data:
+            raise NodeError(
+                f"Acked cannot put {self._shared_data} of {self.name} on a disk that loses power, because other "
+                "containers use the same volume. Give each container its own volume"
+            )
+
+    async def _change(self, action: str, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        async with self._changing:
+            self._on_action(self.name, action)
+            await run_to_completion(work())
+
+    async def _start(self) -> None:
+        for each in self.containers:
+            await self._engine.docker("start", each.service.container)
+            each.held_down = False
+
+    async def _kill(self) -> None:
+        # Only Docker can kill a container without triggering its restart policy, but SIGSTOP takes effect sooner.
+        _send(signal.SIGSTOP, await self.alive())
+        with suppress(NodeError):  # a container is not running
+            await self._hold_down("kill")
+        await self._hold_down("stop", "-t", "0")
+
+    async def _hold_down(self, *command: str) -> None:
+        await self.alive()
+        for each in self.containers:
+            each.held_down = True
+        await together(self._engine.docker(*command, each.service.container) for each in self.containers)
+
+    async def _switch_off(self) -> None:
+        self._powered = False
+        if self._mounted:
+            _send(signal.SIGSTOP, await self.alive())
+            # Disconnect before the kill, because a machine without power does not close its connections.
+            await together(
+                (
+                    asyncio.to_thread(self.disk.lose_power, Path("/")),
+                    self._switch.plug(self.name, connected=False),
+                )
+            )
+            await self._kill()
+            kernel.unmount(str(self.disk.directory))
+            self._mounted = False
+        await self.disk.wait_until_released()
+
+    async def _switch_on(self) -> None:
+        await self._mount()
+        await self._switch.plug(self.name, connected=True)
+        self._powered = True
+
+    async def _wipe(self) -> None:
+        was_powered = self._powered
+        await self._switch_off()
+        await asyncio.to_thread(self.disk.format)
+        await self._mount()
+        await self._engine.run("cp", "--archive", f"{self._blank}/.", str(self.disk.directory))
+        await self.flush_disk()
+        if was_powered:
+            await self._switch_on()
+
+    async def _mount(self) -> None:
+        if not self._mounted:
+            await self._engine.run("sh", "-ec", self.disk.mount_script())
+            self._mounted = True
+
+
+def _send(number: signal.Signals, pids: Iterable[int]) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)

@@ -1,0 +1,190 @@
+"""Checks a Compose project for unsafe options, and rewrites it for a private engine. This module does no I/O.
+
+The input is the output of `docker compose config --format json`, in which every option has its long syntax. In
+the result, each service has exactly one container and fixed addresses, and no port is published. Partitions
+depend on that, because they drop packets by address.
+"""
+
+import copy
+from collections.abc import Iterator, Mapping
+from ipaddress import IPv4Network
+from pathlib import PurePosixPath
+from typing import Any
+
+from msgspec import Struct
+
+from harness.errors import UsageError
+
+Document = dict[str, Any]
+"""A Compose file or a part of it."""
+
+_REFUSED = {
+    "privileged": "it gives the container control of the host",
+    "devices": "the container could change the host's devices",
+    "device_cgroup_rules": "the container could change the host's devices",
+    "gpus": "the container could change the host's devices",
+    "use_api_socket": "it gives the container control of the host",
+    "provider": "it runs a program on the host",
+    "models": "it runs a program on the host",
+    "volumes_from": "Acked cannot tell which container owns the data. List the volumes instead",
+}
+_NAMESPACES = ("network_mode", "pid", "ipc", "uts", "cgroup")
+_SAFE_CAPABILITIES = frozenset(
+    "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID IPC_LOCK KILL MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST "  # noqa: SIM905
+    "NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT SYS_NICE SYS_PTRACE SYS_RESOURCE".split()
+)
+_DROPPED = (
+    *("ports", "dns", "external_links", "mac_address", "logging", "cgroup_parent", "runtime", "storage_opt"),
+    *("build", "develop", "pull_policy", "profiles", "scale", "blkio_config"),
+)
+"""The options of a service that refer to the user's own host or engine."""
+
+_SUBNETS = IPv4Network("10.201.0.0/16")
+
+
+class Service(Struct, frozen=True, kw_only=True):
+    """A service of the rewritten project."""
+
+    name: str
+    container: str
+    """The name of the container in the engine."""
+    host: str
+    """The service whose network namespace the container uses. This differs from `name` only for a sidecar."""
+    addresses: Mapping[str, str]
+    """The IP address on each network."""
+    aliases: frozenset[str]
+    """All names and addresses under which other containers reach this one, in lowercase."""
+
+
+class Project(Struct, frozen=True):
+    """A rewritten project. `gateways` has the address of Acked's clients on each network."""
+
+    document: Document
+    services: Mapping[str, Service]
+    gateways: Mapping[str, str]
+
+
+def refuse_unsafe(config: Document, file: str) -> None:
+    """Raise UsageError, with one line for each problem, if a service could affect the host."""
+    problems = [
+        f"{file}: Acked refuses `{option}` in the service {name}, because {why}."
+        for name, service in config["services"].items()
+        for option, why in _unsafe_options(service)
+    ]
+    if problems:
+        raise UsageError("\n".join(problems))
+
+
+def image_of(config: Document, service: str) -> str:
+    """Return the name of a service's image in the user's engine."""
+    return str(config["services"][service].get("image") or f"{config['name']}-{service}")
+
+
+def private_tag(image: str) -> str:
+    """Return the name of an image in the private engine. A digest does not survive `docker save`."""
+    _, pinned, digest = image.rpartition("sha256:")
+    return f"acked-pinned:{digest}" if pinned else image
+
+
+def rewrite(config: Document) -> Project:
+    """Return the project for a private engine. `storage.relocate` must still replace its volumes."""
+    services = dict(_single_containers(config))
+    used = dict.fromkeys(network for service in services.values() for network in service.get("networks", ()))
+    pools = {name: _ipv4_pool(config.get("networks", {}).get(name) or {}) for name in used}
+    given = [IPv4Network(pool["subnet"], strict=False) for pool in pools.values() if pool]
+    spare = (each for each in _SUBNETS.subnets(new_prefix=24) if not any(map(each.overlaps, given)))
+    networks, gateways = {}, {}
+    for name, pool in pools.items():
+        subnet = IPv4Network(pool["subnet"], strict=False) if pool else next(spare)
+        gateways[name] = pool.get("gateway") or str(subnet[1])
+        networks[name] = {"ipam": {"config": [{"subnet": str(subnet), "gateway": gateways[name]}]}}
+        members = [each["networks"][name] for each in services.values() if name in each.get("networks", ())]
+        taken = {gateways[name], *(each["ipv4_address"] for each in members)}
+        free = (each for each in map(str, subnet.hosts()) if each not in taken)
+        for member in members:
+            member["ipv4_address"] = member["ipv4_address"] or next(free)
+    kept: Document = {
+        key: copy.deepcopy(config[key]) for key in ("name", "configs", "secrets") if key in config
+    }
+    document = {**kept, "services": services, "networks": networks}
+    return Project(document, {name: _describe(name, services) for name in services}, gateways)
+
+
+def _unsafe_options(service: Document) -> Iterator[tuple[str, str]]:
+    yield from ((option, why) for option, why in _REFUSED.items() if service.get(option))
+    for option in _NAMESPACES:
+        if (value := service.get(option, "")) == "host" or value.startswith("container:"):
+            yield f"{option}: {value}", "Acked could not isolate the container"
+    for capability in service.get("cap_add", ()):
+        if capability.upper().removeprefix("CAP_") not in _SAFE_CAPABILITIES:
+            yield f"cap_add: {capability}", "the container could affect the host"
+    for value in service.get("security_opt", ()):
+        if value.startswith("systempaths"):
+            yield f"security_opt: {value}", "the container could change the host's kernel settings"
+    for hook in ("pre_start", "post_start", "pre_stop"):
+        if any(each.get("privileged") for each in service.get(hook, ())):
+            yield f"{hook}.privileged", _REFUSED["privileged"]
+    if service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices"):
+        yield "deploy.resources.reservations.devices", _REFUSED["devices"]
+    for volume in service.get("volumes", ()):
+        source = PurePosixPath(volume["source"] if volume["type"] == "bind" else "")
+        if source.name in ("docker.sock", "podman.sock", "containerd.sock") or str(source) in (
+            "/run",
+            "/var/run",
+        ):
+            yield f"volumes: {source}", "the Docker socket gives the container control of the host"
+        elif source.parts[:2] in (("/",), ("/", "dev"), ("/", "proc"), ("/", "sys")):
+            yield f"volumes: {source}", "it exposes the host's devices or kernel"
+
+
+def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
+    """Yield a service for each container. All containers of a scaled service keep its name as an alias."""
+    copies = {}
+    for name, service in config["services"].items():
+        count = service.get("scale", service.get("deploy", {}).get("replicas", 1))
+        copies[name] = [name] if count == 1 else [f"{name}-{number + 1}" for number in range(count)]
+    for name, original in config["services"].items():
+        for number, new_name in enumerate(copies[name], 1):
+            service = {key: copy.deepcopy(value) for key, value in original.items() if key not in _DROPPED}
+            service.get("deploy", {}).pop("replicas", None)
+            service["image"] = private_tag(image_of(config, name))
+            service.setdefault("container_name", f"{config['name']}-{name}-{number}")
+            service["depends_on"] = {
+                each: how
+                for needed, how in service.get("depends_on", {}).items()
+                for each in copies.get(needed, ())
+            }
+            if not service.get("network_mode", "").startswith(("none", "service:")):
+                service.pop("network_mode", None)
+                service["networks"] = {
+                    network: {
+                        "aliases": list(dict.fromkeys((name, *(options or {}).get("aliases", ())))),
+                        "ipv4_address": (options or {}).get("ipv4_address"),
+                    }
+                    for network, options in service.get("networks", {"default": None}).items()
+                }
+            yield new_name, service
+
+
+def _ipv4_pool(network: Document) -> Document:
+    return next(
+        (each for each in network.get("ipam", {}).get("config", ()) if "." in each.get("subnet", "")), {}
+    )
+
+
+def _describe(name: str, services: Mapping[str, Document]) -> Service:
+    service, host = services[name], name
+    while (mode := services[host].get("network_mode", "")).startswith("service:"):
+        host = mode.removeprefix("service:")
+    networks = services[host].get("networks", {})
+    own = service.get("networks", {}).values()
+    aliases = [alias for each in own for alias in (*each["aliases"], each["ipv4_address"])]
+    return Service(
+        name=name,
+        container=service["container_name"],
+        host=host,
+        addresses={network: each["ipv4_address"] for network, each in networks.items()},
+        aliases=frozenset(
+            map(str.lower, (name, service["container_name"], service.get("hostname", name), *aliases))
+        ),
+    )

@@ -1,0 +1,148 @@
+"""Replaces every volume and bind mount of a project, so that no container can access the user's own files.
+
+A volume becomes an empty directory. A bind mount becomes a copy, without any database files that the original
+contains. The new directory is on the disk of the machine that uses it. If several machines use it, or none does,
+it is in *shared storage*, which never loses power.
+"""
+
+import os
+import re
+import shutil
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+
+from harness import files
+from harness.errors import UsageError
+from nodes.backends.compose.project import Document
+
+COPY_LIMIT_MB = 256
+
+_DATA_MARKERS = (
+    *("PG_VERSION", "ibdata1", "mysql.ibd", "aria_log_control", "grastate.dat", "WiredTiger"),
+    *("member/wal", "raft/raft.db", "version-2/currentEpoch"),  # etcd, Consul and ZooKeeper
+)
+"""A directory that contains one of these paths is the data directory of a server."""
+
+_DATA_FILE = re.compile(
+    r".*\.(rdb|aof)|appendonlydir|[0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|.*bin(log)?\.(\d{6}|index)"
+)
+"""Matches data files that may be next to configuration files: those of Redis, WAL archives and binary logs."""
+
+
+def relocate(
+    document: Document, image_volumes: Mapping[str, Collection[str]], disks: Mapping[str, Path], shared: Path
+) -> list[str]:
+    """Create the new directories, change `document` to use them, and return notes for the user.
+
+    `image_volumes` has the paths that each service's image declares as volumes. `disks` has the disk of each
+    service that belongs to a machine. Raises UsageError if a bind mount cannot be copied.
+    """
+    notes, document["volumes"] = [], {}
+    for number, users in enumerate(_group_mounts(document, image_volumes)):
+        owners = {disks[service] for service, _ in users if service in disks}
+        place = (owners.pop() if len(owners) == 1 else shared) / f"volume-{number}"
+        service, first = users[0]
+        if first["type"] == "bind":
+            source, writable = (
+                _host_path(first["source"]),
+                not all(each.get("read_only") for _, each in users),
+            )
+            omitted = _copy(source, place, f"the service {service}")
+            if _is_empty(place) and (omitted or writable):
+                notes.append(f"{service} starts with an empty volume in place of {source}.")
+            elif omitted:
+                notes.append(f"{service} gets a copy of {source} without the data in it.")
+        else:
+            place.mkdir()
+        # Docker gives an empty volume the contents and the owner that its path has in the image.
+        as_volume = _is_empty(place) and not place.stat().st_uid
+        if as_volume:
+            options = {"type": "none", "o": "bind", "device": _escape(place)}
+            document["volumes"][place.name] = {"driver_opts": options}
+        for _, mount in users:
+            mount.pop("bind", None)
+            mount.update(
+                type="volume" if as_volume else "bind", source=place.name if as_volume else _escape(place)
+            )
+    for kind in ("configs", "secrets"):
+        for number, (name, entry) in enumerate(document.get(kind, {}).items()):
+            if "file" in entry:
+                _copy(_host_path(entry["file"]), place := shared / f"{kind}-{number}", f"{kind}.{name}")
+                entry["file"] = _escape(place)
+    return notes
+
+
+def _group_mounts(
+    document: Document, image_volumes: Mapping[str, Collection[str]]
+) -> Collection[list[tuple[str, Document]]]:
+    """Return the mounts with their services, grouped by the directory or file that they must share."""
+    groups = defaultdict[object, list[tuple[str, Document]]](list)
+    for name, service in document["services"].items():
+        mounts = service.setdefault("volumes", [])
+        in_memory = (each.partition(":")[0] for each in service.get("tmpfs", ()))
+        targets = set(map(Path, (*in_memory, *(each["target"] for each in mounts))))
+        mounts += [
+            {"type": "volume", "target": each} for each in image_volumes[name] if Path(each) not in targets
+        ]
+        for mount in (each for each in mounts if each["type"] in ("volume", "bind")):
+            source = mount.get("source")
+            # Each container gets its own copy of a file, because Sentinel stores its state in its configuration.
+            private = not source or (mount["type"] == "bind" and _host_path(source).is_file())
+            groups[(name, mount["target"]) if private else source].append((name, mount))
+    return groups.values()
+
+
+def _copy(source: Path, target: Path, user: str) -> bool:
+    """Copy a file or a directory with its owners and permissions, and return whether data was left out."""
+    if not source.exists():
+        target.mkdir()
+        return False
+    if not (source.is_file() or source.is_dir()):
+        raise UsageError(f"{source}: Acked refuses to mount a socket or a device for {user}.")
+    source, size_bytes, omitted = source.resolve(), 0, list[Path]()
+    try:
+        for path in _walk(source, omitted):
+            copy, status = target / path.relative_to(source), path.lstat()
+            if (size_bytes := size_bytes + status.st_size) > COPY_LIMIT_MB << 20:
+                raise UsageError(
+                    f"{source}: Acked copies bind mounts, and this one of {user} exceeds {COPY_LIMIT_MB} MiB. "
+                    "Mount only the configuration files, and use a volume for data."
+                )
+            if path.is_dir() and not path.is_symlink():
+                copy.mkdir()
+                shutil.copymode(path, copy)
+            else:
+                shutil.copy2(path, copy, follow_symlinks=False)
+            os.lchown(copy, status.st_uid, status.st_gid)
+    except OSError as error:
+        raise UsageError(f"{source} cannot be copied for {user}: {error}") from error
+    return bool(omitted)
+
+
+def _walk(path: Path, omitted: list[Path]) -> Iterator[Path]:
+    """Yield the paths to copy, parents first, and add the paths of data to `omitted`."""
+    if path.is_symlink() or path.is_file():
+        yield path
+    elif path.is_dir():
+        yield path
+        if any((path / marker).exists() for marker in _DATA_MARKERS):
+            omitted.append(path)
+        elif path.name not in (".git", ".venv") and not files.is_own(path):
+            for child in sorted(path.iterdir()):
+                if _DATA_FILE.fullmatch(child.name):
+                    omitted.append(child)
+                else:
+                    yield from _walk(child, omitted)
+
+
+def _is_empty(path: Path) -> bool:
+    return path.is_dir() and not any(path.iterdir())
+
+
+def _host_path(text: str) -> Path:
+    return Path(text.replace("$$", "$"))
+
+
+def _escape(path: Path) -> str:
+    return str(path).replace("$", "$$")

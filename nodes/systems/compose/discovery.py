@@ -1,0 +1,260 @@
+"""Starts a deployment, and finds out what each of its containers does.
+
+Acked writes a marker through the URL. A container that runs a database server and returns the marker is a *node*.
+A container that returns the marker without running a server is a *proxy*. Names and images play no part, because
+one image often serves every role.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Collection, Sequence
+
+from msgspec.structs import replace
+
+from harness.api import NodeError, OperationFailed, UsageError, together
+from harness.api.compose import Compose
+from harness.api.servers import ANSWER_S
+from nodes.backends.compose.backend import ComposeCluster
+from nodes.backends.compose.container import Container, listening_ports, program_of
+from nodes.systems.compose.protocols import ERRORS, LOGIN_REFUSED, Connection, ServerState, Url
+
+CONNECT_S = 1.0
+"""How long a client waits for one of several hosts before it tries the next."""
+
+SETTLE_S = 45.0
+"""How long to wait for an account that may not exist yet, and for a container that may still become a node."""
+
+_POLL_S = 0.5
+_MARKER = "acked-marker"
+
+
+class Deployment:
+    """Connects to the servers of a deployment. Raises UsageError if the URL or an option names no service."""
+
+    def __init__(self, options: Compose, cluster: ComposeCluster) -> None:
+        self._options, self._cluster = options, cluster
+        self.url = Url(options.read_url(), options.primary_query)
+        self._hosts = [(each, port) for host, port in self.url.hosts for each in cluster.resolve(host)]
+        self._named = [each.name for name in options.nodes for each in cluster.resolve(name)]
+        self.ports: dict[str, int] = {}
+        """The server's port on each node that has been found."""
+        self._problems: dict[str, str] = {}
+        self._waiting_for = "its containers did not start"
+
+    async def start(self, within_s: float) -> None:
+        """Start the deployment, and wait until all nodes in the options have the marker. Raises NodeError."""
+        try:
+            async with asyncio.timeout(within_s):
+                await self._cluster.start_containers()
+                await self._write_marker()
+                while missing := [name for name in self._named if not await self.is_node(name)]:
+                    self._waiting_for = (
+                        f"a write did not appear on {missing[0]}: {self._problems[missing[0]]}"
+                    )
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            raise await self._cluster.explain(
+                f"the deployment was not ready after {within_s:g} s (--set ready_s=N), because {self._waiting_for}"
+            ) from None
+        except NodeError as error:
+            raise await self._cluster.explain(f"the deployment did not start: {error}") from None
+
+    async def discover(self) -> tuple[Compose, Sequence[str]]:
+        """Return the options with the role of each container, and lines for the user. Call `start` first."""
+        containers, deadline_s = self._cluster.containers, time.monotonic() + SETTLE_S
+        while not self._named and await self._look_for_nodes() and time.monotonic() < deadline_s:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
+        connection, state = await self._retry_connect()
+        await connection.close()
+        nodes = [name for name in containers if name in self.ports]
+        if not (primaries := [name for name in nodes if await self._identity(name) == state.identity]):
+            reasons = "".join(f" {name}: {problem}." for name, problem in self._problems.items())
+            raise await self._cluster.explain(
+                "Acked cannot find the container of the primary. The URL's account must be able to log in to "
+                f"every database node directly. You can name the nodes with --db-node.{reasons}"
+            )
+        taken = {containers[name].service.host for name in nodes}
+        running = [each for each in containers.values() if each.address and await each.state() != "finished"]
+        proxies = [each for each in running if each.service.host not in taken and await self._is_proxy(each)]
+        taken |= {each.service.host for each in proxies}
+        others = [each.name for each in running if each.name == each.service.host and each.name not in taken]
+        if failed := [name for name in others if not await containers[name].processes()]:
+            raise await self._cluster.explain(
+                f"the container {failed[0]} is not running. If the test does not need it, give it a Compose profile."
+            )
+        found = replace(
+            self._options,
+            nodes=tuple(nodes),
+            proxies=tuple(each.name for each in proxies),
+            others=tuple(others),
+        )
+        roles = {
+            f"{self.url.database.title} nodes": [name + " (primary)" * (name in primaries) for name in nodes],
+            "Proxies": found.proxies,
+            "Other containers": others,
+        }
+        notes = [
+            f"{name} runs a database server, but is not tested as a node: {self._problems[name]}"
+            for name in others
+            if name in self._problems and await self.servers(name)
+        ]
+        lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
+        return found, (*lines, *notes, *self._cluster.notes)
+
+    async def connect(self) -> tuple[Connection, ServerState]:
+        """Connect to the first of the URL's hosts that leads to a writable server. Raises OperationFailed."""
+        problems = []
+        for container, port in self._hosts:
+            try:
+                if (
+                    container.held_down
+                ):  # for an application, the name of a stopped container does not resolve
+                    raise NodeError("the container is stopped")
+                async with asyncio.timeout(CONNECT_S if self._hosts[1:] else ANSWER_S):
+                    return await self._connect_to_writer(container.address, port)
+            except ERRORS as error:
+                problems.append(f"{container.name}:{port}: {describe_error(error)}")
+        raise OperationFailed("; ".join(problems))
+
+    def connect_directly(self, node: str) -> Connection:
+        """Return a connection that bypasses the proxies. It must be used only to read."""
+        if node not in self.ports:
+            raise NodeError(f"{node} has not started")
+        return self.url.database.connect(self.url, self._cluster.containers[node].address, self.ports[node])
+
+    async def servers(self, name: str) -> list[int]:
+        """Return the pids of the database server in a container."""
+        programs = {pid: program_of(pid) for pid in await self._cluster.containers[name].processes()}
+        return [
+            pid
+            for pid, (program, command) in programs.items()
+            if program in self.url.database.programs
+            and "[sentinel]" not in command
+            and "--sentinel" not in command
+        ]
+
+    async def is_node(self, name: str) -> bool:
+        """Return whether a container's own server has returned the marker."""
+        if name not in self.ports:
+            container, usual = self._cluster.containers[name], self.url.database.port
+            pids = await self.servers(name) or (await container.processes() if name in self._named else [])
+            ports = listening_ports(pids)
+            if port := await self._find_marker(container, [usual] if usual in ports else ports):
+                self.ports[name] = port
+        return name in self.ports
+
+    async def _connect_to_writer(self, address: str, port: int) -> tuple[Connection, ServerState]:
+        if self.url.sentinel:
+            host, port = await self.url.ask_sentinel(address, port)
+            try:
+                address = self._cluster.resolve(host)[0].address
+            except UsageError:
+                raise NodeError(f"Sentinel names the master {host}, which is not a container") from None
+        connection = self.url.database.connect(self.url, address, port)
+        try:
+            if not (state := await connection.describe()).writable:
+                raise NodeError("the server is read-only")
+        except BaseException:
+            await connection.close()
+            raise
+        return connection, state
+
+    async def _retry_connect(self) -> tuple[Connection, ServerState]:
+        deadline_s = time.monotonic() + SETTLE_S
+        while time.monotonic() < deadline_s:
+            with contextlib.suppress(OperationFailed):  # a load balancer may choose a replica
+                return await self.connect()
+            await asyncio.sleep(_POLL_S)
+        raise await self._cluster.explain(
+            "the deployment stopped accepting writes before Acked had injected a fault"
+        )
+
+    async def _write_marker(self) -> None:
+        """Repeat the set-up command until it succeeds, and then repeat a write until it is acknowledged."""
+        needs_setup, refused_since_s = bool(self._options.setup), None
+        while True:
+            try:
+                if needs_setup:
+                    await self._cluster.run_setup()
+                    needs_setup = False
+                connection, _ = await self.connect()
+                async with closing(connection), asyncio.timeout(5 * ANSWER_S):
+                    await connection.create_table()
+                    await connection.append(_MARKER, 1)
+                return
+            except ERRORS as error:
+                what = (
+                    "the set-up command did not succeed"
+                    if needs_setup
+                    else "no write through the URL succeeded"
+                )
+                self._waiting_for = f"{what}: {describe_error(error)}"
+            if LOGIN_REFUSED.search(self._waiting_for) and not needs_setup:
+                refused_since_s = refused_since_s or time.monotonic()
+                if time.monotonic() > refused_since_s + SETTLE_S:
+                    raise NodeError(f"the URL's user name or password is wrong, and {self._waiting_for}")
+            for container, _ in self._hosts:
+                if not await container.processes() and (state := await container.state()).startswith(
+                    "exited"
+                ):
+                    raise NodeError(f"the container {container.name} {state}")
+            await asyncio.sleep(_POLL_S)
+
+    async def _look_for_nodes(self) -> bool:
+        """Look for the marker in every container, and return whether another container may still become a node."""
+        containers = self._cluster.containers
+        await together(map(self.is_node, containers))
+        ports = {name: listening_ports(await each.processes()) for name, each in containers.items()}
+        of_nodes = {port for name in self.ports for port in ports[name]}
+        for name in containers.keys() - self.ports.keys():
+            # A replica that is being cloned listens on no port, or only on the port of its failover manager.
+            resembles_node = not ports[name] or ports[name] & of_nodes or await self.servers(name)
+            if (
+                resembles_node
+                and await containers[name].state() != "finished"
+                and not await self._is_proxy(containers[name])
+            ):
+                return True
+        return False
+
+    async def _is_proxy(self, container: Container) -> bool:
+        if any(container in self._cluster.resolve(name) for name in self._options.proxies):
+            return True
+        if await self.servers(container.name):
+            return False
+        return bool(await self._find_marker(container, listening_ports(await container.processes())))
+
+    async def _identity(self, node: str) -> str | None:
+        with contextlib.suppress(*ERRORS):
+            async with closing(self.connect_directly(node)) as connection, asyncio.timeout(5 * ANSWER_S):
+                return (await connection.describe()).identity
+        return None
+
+    async def _find_marker(self, container: Container, ports: Collection[int]) -> int | None:
+        """Return the first port of a container from which the marker can be read."""
+        self._problems[container.name] = "no database server accepts connections"
+        for port in sorted(ports):
+            try:
+                connection = self.url.database.connect(self.url, container.address, port)
+                async with closing(connection), asyncio.timeout(ANSWER_S):
+                    if (await connection.peek([_MARKER])).value[0]:
+                        return port
+                self._problems[container.name] = "it does not have the data that was written through the URL"
+            except Exception as error:  # a driver may raise anything if the port uses another protocol
+                self._problems[container.name] = describe_error(error)
+        return None
+
+
+@contextlib.asynccontextmanager
+async def closing(connection: Connection) -> AsyncIterator[Connection]:
+    """Close a connection at the end of the block."""
+    try:
+        yield connection
+    finally:
+        await connection.close()
+
+
+def describe_error(error: Exception) -> str:
+    """Return a driver's error as one line."""
+    return " ".join(str(error).split()) or "no answer"

@@ -1,0 +1,263 @@
+"""Tests a user's deployment as a black box. The deployment does its own failovers, and must lose no write.
+
+Every write goes through the URL, because a proxy or Sentinel may be what keeps clients away from an old primary.
+Acked connects to a node directly only to ask for its role and to read its data.
+
+The *current primary* is the writable node to which the URL leads. Acked starts a new epoch whenever that changes.
+"""
+
+import asyncio
+import contextlib
+import math
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from harness import api
+from harness.api import Mode, NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, together
+from harness.api.compose import COMPOSE, Compose
+from harness.api.servers import asking, until
+from harness.api.system import DeployedSystem
+from harness.tasks import cancel_and_wait
+from nodes.backends.compose.backend import ComposeCluster
+from nodes.systems.compose.discovery import Deployment, closing
+from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
+
+RECONNECT_S = 2.0
+"""Half of the clients replace their connection at this interval, so that they find a new primary."""
+
+IDLE_CONNECTIONS = 4
+"""How many connections stay unused until the URL leads elsewhere, like the idle connections of a pool."""
+
+BALANCED_S = 20.0
+"""If several nodes always accept writes, the URL must avoid the current primary for this long to replace it."""
+
+
+class Primaries:
+    """Derives the roles and epochs of the nodes from observations. Times are in seconds."""
+
+    def __init__(self) -> None:
+        self.current: str | None = None
+        self.writable: dict[str, bool] = {}
+        """Whether each node accepted writes when it was last asked. A node that did not answer is missing."""
+        self.peers: set[str] = set()
+        """The nodes that accept writes at the same time by design, such as the members of a Galera cluster."""
+        self._epochs = defaultdict[str, int](int)
+        self._reached_s = 0.0
+
+    def reached(self, node: str, now_s: float) -> None:
+        """Record that the URL has led to a writable node."""
+        if node != self.current:
+            balanced = self.current in self.peers and self.writable.get(self.current)
+            if balanced and now_s - self._reached_s < BALANCED_S:
+                return
+            self.current, self._epochs[node] = node, max(self._epochs.values(), default=0) + 1
+        self._reached_s = now_s
+
+    def status(self, node: str) -> NodeStatus:
+        """Return the status of a node that has just answered."""
+        primary = self.writable[node] and (node == self.current or node not in self.peers)
+        return (
+            NodeStatus(role=Role.PRIMARY, epoch=self._epochs[node])
+            if primary
+            else NodeStatus(role=Role.REPLICA)
+        )
+
+
+class UrlClient:
+    """A client that keeps a connection from `connect` until an error occurs, or for at most `lifetime_s`."""
+
+    def __init__(
+        self,
+        system: "ComposeSystem",
+        connect: Callable[[], Awaitable[Connection]],
+        node: str | None,
+        lifetime_s: float,
+    ) -> None:
+        self._system, self._connect, self._node, self._lifetime_s = system, connect, node, lifetime_s
+        self._connection: Connection | None = None
+        self._expires_s = 0.0
+
+    async def append(self, key: str, element: int) -> Reply:
+        reply = await self._call(lambda connection: connection.append(key, element))
+        return Reply(node=self._system.identities.get(reply.node or ""))
+
+    async def get(self, key: str) -> Reply:
+        """Read a list through the URL. A load balancer may return stale data from a replica."""
+        return Reply(value=(await self._call(lambda connection: connection.peek([key]))).value[0])
+
+    async def peek(self, keys: Sequence[str]) -> Reply:
+        """Read lists directly from the client's node, or else from the current primary."""
+        node = self._node or await self._system.route(0, None)
+        async with closing(self._system.deployment.connect_directly(node)) as connection:
+            return replace(await connection.peek(keys), node=node)
+
+    async def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection:
+            await connection.close()
+
+    async def _call(self, request: Callable[[Connection], Awaitable[Reply]]) -> Reply:
+        if self._connection is None or time.monotonic() >= self._expires_s:
+            await self.close()
+            self._connection, self._expires_s = await self._connect(), time.monotonic() + self._lifetime_s
+        try:
+            return await request(self._connection)
+        except BaseException:
+            await self.close()
+            raise
+
+
+class ComposeSystem(DeployedSystem):
+    """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
+
+    name, title = COMPOSE, "Compose deployment"
+    modes = (Mode.ASYNC,)
+    client_class = UrlClient
+    disk_mb = 2048
+    key_bytes = 1000
+
+    def __init__(self, config: api.SystemConfig) -> None:
+        super().__init__(config)
+        api.Options.read(config.settings)
+        if config.compose is None:
+            raise UsageError(
+                "this system needs a Compose file: use --compose, or the scenario field `compose`"
+            )
+        self._options, self.ports = config.compose, {}
+        # Fuzzing scales its faults to this estimate. The fault scenarios wait for the failover itself.
+        self.timeouts = (api.Timeout("the assumed lease", min(60.0, self._options.failover_timeout_s / 3)),)
+        self.identities: dict[str, str] = {}
+        """Maps the identity of each server to its node."""
+        self._primaries = Primaries()
+        self._direct = defaultdict[str, list[Connection]](list)
+        self._idle = defaultdict[str | None, list[Connection]](list)
+        self._follower: asyncio.Task[None] | None = None
+
+    def contract(self) -> api.Contract:
+        # The mode is unknown, so this is the weakest contract. The scenario's guarantee forbids every loss.
+        contract = api.contract_for(Mode.ASYNC, self._options.nodes or self.config.nodes)
+        return replace(contract.with_reads(stale_reads=True), guarantee="never lost")
+
+    async def setup(self, cluster: api.Cluster) -> None:
+        """Start the deployment, and wait until a write has reached every node that is already known."""
+        assert isinstance(cluster, ComposeCluster), (
+            "the field `compose` selects both the system and the backend"
+        )
+        self._cluster, self.deployment = cluster, Deployment(self._options, cluster)
+        await self.deployment.start(self.config.ready_s)
+
+    async def discover(self) -> tuple[Compose, Sequence[str]]:
+        return await self.deployment.discover()
+
+    async def start(self, machine: api.Machine) -> None:
+        await self._cluster.machines[machine.name].boot()
+
+    async def form(self) -> None:
+        self._cluster.report_exits()
+        await self._ask_all()
+        if len(writable := {node for node, each in self._primaries.writable.items() if each}) > 1:
+            self._primaries.peers = writable
+        for node in self._options.nodes:
+            self._cluster.machines[node].locate_data(await self.deployment.servers(node))
+        # In production, the kernel would have flushed the files of the first start long before a power cut.
+        await together(machine.flush_disk() for machine in self._cluster.machines.values())
+        self._follower = asyncio.create_task(self._follow_url())
+
+    async def status(self, node: str) -> NodeStatus:
+        if node in self._options.nodes:
+            await self._ask(node)
+            return self._primaries.status(node)
+        if self._cluster.containers[node].held_down:
+            raise NodeError(f"{node} is stopped")
+        return NodeStatus(role=Role.WITNESS)
+
+    def client(self, node: str) -> UrlClient:
+        return UrlClient(self, partial(self._connect, node), node, math.inf)
+
+    def routed_client(self, process: int) -> UrlClient:
+        """Return a client of the URL. The harness's own clients, which have negative ids, always reconnect."""
+        return UrlClient(
+            self, self._connect, None, 0.0 if process < 0 else RECONNECT_S if process % 2 else math.inf
+        )
+
+    async def version(self, node: str) -> str:
+        return (await self._ask(node)).version
+
+    async def settings(self, node: str) -> Sequence[api.ServerSetting]:
+        """Return the image and the role of each container."""
+        roles = dict.fromkeys(self._options.proxies, "proxy") | dict.fromkeys(
+            self._options.nodes, "database node"
+        )
+        return [
+            api.ServerSetting(f"image of {name}", each.image, roles.get(name, "other container"))
+            for name, each in self._cluster.containers.items()
+        ]
+
+    async def inspect(self, node: str) -> None:
+        """Raise NodeError if a replica started so late that Acked did not treat it as a node."""
+        for name in self._options.others or ():
+            if await self.deployment.is_node(name):
+                raise NodeError(
+                    f"{name} also has the data, but was not tested as a node. Name all nodes with --db-node"
+                )
+
+    async def disconnect(self) -> None:
+        failure = await cancel_and_wait(self._follower) if self._follower else None
+        await together(
+            each.close() for pool in (*self._direct.values(), *self._idle.values()) for each in pool
+        )
+        if failure:
+            raise failure
+
+    async def _connect(self, wanted: str | None = None) -> Connection:
+        """Return a connection that was opened through the URL, and that leads to the node `wanted` if given."""
+        if wanted and wanted not in self._primaries.writable:
+            raise OperationFailed(f"{wanted} does not answer")
+        if wanted != self._primaries.current and wanted and self._idle[wanted]:
+            return self._idle[wanted].pop()
+        connection, node = await self._connect_through_url()
+        if wanted not in (None, node):
+            await connection.close()
+            raise OperationFailed(f"the URL leads to {node}")
+        return connection
+
+    async def _connect_through_url(self) -> tuple[Connection, str]:
+        connection, state = await self.deployment.connect()
+        if not (node := self.identities.get(state.identity)):
+            await connection.close()
+            raise OperationFailed("the URL leads to a server that Acked has not identified yet")
+        self._primaries.reached(node, time.monotonic())
+        return connection, node
+
+    async def _follow_url(self) -> None:
+        """Keep track of the current primary, even while no client connects."""
+        while True:
+            with contextlib.suppress(OperationFailed):
+                connection, node = await self._connect_through_url()
+                self._idle[node].append(connection)
+                if len(self._idle[node]) > IDLE_CONNECTIONS:
+                    await self._idle[node].pop(0).close()
+            await asyncio.sleep(0.5)
+
+    async def _ask_all(self) -> None:
+        await together(until(f"the role of {node}", partial(self._ask, node)) for node in self._options.nodes)
+
+    async def _ask(self, node: str) -> ServerState:
+        try:
+            async with asking(node, *ERRORS):
+                if self._cluster.containers[node].held_down:
+                    raise NodeError("the container is stopped")
+                connection = (
+                    self._direct[node].pop() if self._direct[node] else self.deployment.connect_directly(node)
+                )
+                state = await connection.describe()
+        except NodeError:
+            self._primaries.writable.pop(node, None)
+            raise
+        self._direct[node].append(connection)
+        self.identities[state.identity], self._primaries.writable[node] = node, state.writable
+        return state

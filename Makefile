@@ -55,11 +55,13 @@ test: install-test ## Run ruff, mypy and the quick tests
 
 test-system: install-test-system ## Run the tests that need database servers or a browser
 	@.ci/host test-system
+	@.ci/host compose
 	$(RUN) harness system install mysql 8.4.2
 	$(RUN) $(PYTEST) --target test-system $(PYTEST_ARGS)
 
 test-long: install-test-system ## Run all tests with all parameters and new random examples
 	@.ci/host test-system
+	@.ci/host compose
 	@.ci/host databases
 	$(RUN) harness system install mysql 8.4.2
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)

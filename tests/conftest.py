@@ -29,7 +29,8 @@ if not LONG:
     providers.is_local_module_file = lambda path: False
 
 SYSTEM_ONLY = tuple(
-    Path(__file__).parent / "system" / each for each in ("browser", "databases", "examples", "test_dask.py")
+    Path(__file__).parent / "system" / each
+    for each in ("browser", "compose", "databases", "examples", "test_dask.py")
 )
 """`make test` does not even import these, because it lacks their packages."""
 

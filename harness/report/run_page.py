@@ -90,6 +90,7 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
         "acked",
         "run",
         str(file if (file := directory / _MAIN_FILES["scenario"]).is_file() else directory),
+        *(("--url", "URL") if scenario and scenario.compose else ()),
     ]
     yield "Run the scenario again", shlex.join(again)
     yield "Check the recording again", check_command(directory, scenario)

@@ -6,11 +6,14 @@ defect in Acked fails a test and does not skip it.
 
 import functools
 import os
+import shlex
 import shutil
 import subprocess
 import sys
 import tempfile
 from typing import NamedTuple
+
+from tests.support.compose import IMAGE
 
 _PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin"
 _NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
@@ -76,6 +79,11 @@ CAPABILITIES = {
         'for top in "$ACKED_RELEASES" /var/cache/acked/releases "${XDG_CACHE_HOME:-$HOME/.cache}/acked/releases"\n'
         'do test ! -e "$top/mysql-8.4.2" || exit 0; done; false',
         "MySQL is not installed: run `acked system install mysql 8.4.2`",
+    ),
+    "Compose": Capability(
+        f"test -e {shlex.quote(str(IMAGE))}",
+        "the Compose examples have no image: run `.ci/host compose`",
+        ("dockerd",),
     ),
     "oracles": Capability('test -n "$ACKED_ORACLES"', "ACKED_ORACLES names no histories with known verdicts"),
 }

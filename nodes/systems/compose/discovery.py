@@ -81,7 +81,7 @@ class Deployment:
         others = [each.name for each in running if each.name == each.service.host and each.name not in taken]
         if failed := [name for name in others if not await containers[name].processes()]:
             raise await self._cluster.explain(
-                f"the container {failed[0]} is not running. If the test does not need it, give it a Compose profile."
+                f"the container {failed[0]} is not running. If it is not needed, give it a Compose profile."
             )
         found = replace(
             self._options,

@@ -77,7 +77,11 @@ class Url:
             if parts
             else []
         )
-        if not parts or parts["scheme"] not in _DATABASES or not all(hosts):
+        if (
+            not parts
+            or parts["scheme"] not in _DATABASES
+            or not all(each and int(each[2] or 0) < 1 << 16 for each in hosts)
+        ):
             raise UsageError(
                 f"the URL is malformed. It must start with one of {', '.join(_DATABASES)}, and look like "
                 "postgresql://app@db1:5432,db2:5432/app. Percent-encode @ / ? # % in the password."

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api import Mode, NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, together
-from harness.api.compose import COMPOSE, Compose
+from harness.api.compose import Compose
 from harness.api.servers import asking, until
 from harness.api.system import DeployedSystem
 from harness.tasks import cancel_and_wait
@@ -114,7 +114,7 @@ class UrlClient:
 class ComposeSystem(DeployedSystem):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
-    name, title = COMPOSE, "Compose deployment"
+    name = title = "Compose deployment"
     modes = (Mode.ASYNC,)
     client_class = UrlClient
     disk_mb = 2048
@@ -185,7 +185,7 @@ class ComposeSystem(DeployedSystem):
         )
 
     async def version(self, node: str) -> str:
-        return (await self._ask(node)).version
+        return f"with {self.deployment.url.database.title} {(await self._ask(node)).version}"
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         """Return the image and the role of each container."""

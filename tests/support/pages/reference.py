@@ -143,7 +143,9 @@ def _scenario_fields() -> Iterator[OptionField]:
 
 def _settings() -> dict[str, Iterable[str]]:
     """Return a table each for the store and `program`, and one for all other systems, which share settings."""
-    surveys = {name: _survey(name) for name in sorted(plugins.installed("acked.systems"))}
+    surveys = {
+        name: _survey(name) for name in sorted(plugins.installed("acked.systems")) if name != "compose"
+    }
     store, program = surveys.pop("reference"), surveys.pop("program")
     systems = defaultdict(list)
     for name, fields in surveys.items():

@@ -1,0 +1,143 @@
+"""The rewritten project must be harmless to the host, and must keep the names that its containers use."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from harness.api.compose import Compose
+from harness.errors import UsageError
+from nodes.backends.compose import project, storage, user_engine
+
+
+def config(**services):
+    return {"name": "shop", "services": {name: {"image": "db", **each} for name, each in services.items()}}
+
+
+def bind(source, target="/data", **options):
+    return {"type": "bind", "source": str(source), "target": target, **options}
+
+
+@pytest.mark.parametrize(
+    ("options", "named"),
+    [
+        ({"privileged": True}, "privileged"),
+        ({"network_mode": "host"}, "network_mode: host"),
+        ({"network_mode": "container:production"}, "network_mode: container:production"),
+        ({"pid": "host"}, "pid: host"),
+        ({"devices": [{"source": "/dev/sda"}]}, "devices"),
+        ({"cap_add": ["NET_ADMIN", "cap_sys_admin"]}, "cap_add: cap_sys_admin"),
+        ({"security_opt": ["systempaths=unconfined"]}, "security_opt: systempaths=unconfined"),
+        ({"post_start": [{"privileged": True}]}, "post_start.privileged"),
+        ({"provider": {"type": "rm"}}, "provider"),
+        ({"volumes": [bind("/var/run/docker.sock", read_only=True)]}, "volumes: /var/run/docker.sock"),
+        ({"volumes": [bind("/dev/sda")]}, "volumes: /dev/sda"),
+        ({"volumes": [bind("/")]}, "volumes: /"),
+    ],
+)
+def test_a_service_that_could_affect_the_host_is_refused(options, named):
+    safe = {"privileged": False, "cap_add": ["IPC_LOCK"], "volumes": [bind("/srv/dev")]}
+    with pytest.raises(UsageError, match=f"^c.yaml: Acked refuses `{named}` in the service bad, because .*$"):
+        project.refuse_unsafe(config(good=safe, bad=options), "c.yaml")
+
+
+def test_a_scaled_service_becomes_one_service_for_each_container():
+    rewritten = project.rewrite(config(db={"deploy": {"replicas": 2}}, app={"depends_on": {"db": {}}}))
+    assert rewritten.services["db-2"].aliases == {"db", "db-2", "shop-db-2", "10.201.0.3"}
+    assert list(rewritten.document["services"]["app"]["depends_on"]) == ["db-1", "db-2"]
+
+
+def test_networks_are_private_and_keep_the_addresses_that_the_user_chose():
+    given = config(
+        a={"networks": {"own": None, "outside": None}, "ports": [{"published": "5432"}]},
+        b={"networks": {"own": {"ipv4_address": "10.201.0.2"}}},
+        sidecar={"network_mode": "service:b"},
+    )
+    given["networks"] = {
+        "own": {"ipam": {"config": [{"subnet": "10.201.0.0/24"}]}},
+        "outside": {"external": True},
+    }
+    rewritten = project.rewrite(given)
+    assert rewritten.services["a"].addresses == {"own": "10.201.0.3", "outside": "10.201.1.2"}
+    assert (rewritten.services["sidecar"].host, rewritten.services["sidecar"].addresses) == (
+        "b",
+        {"own": "10.201.0.2"},
+    )
+    assert "external" not in str(rewritten.document) and "ports" not in str(rewritten.document)
+
+
+def relocate(directory, image_volumes=(), **mounts):
+    """Return the notes, and the new host paths of each service. All services except `init` have a disk."""
+    document = config(**{name: {"volumes": each} for name, each in mounts.items()})
+    for name in (*mounts, "shared"):
+        (directory / name).mkdir()
+    disks = {name: directory / name for name in mounts if name != "init"}
+    notes = storage.relocate(document, dict.fromkeys(mounts, image_volumes), disks, directory / "shared")
+    devices = {name: each["driver_opts"]["device"] for name, each in document["volumes"].items()}
+    return notes, {
+        name: [Path(devices.get(one["source"], one["source"])) for one in each]
+        for name, each in mounts.items()
+    }
+
+
+def test_a_volume_is_on_the_disk_of_its_only_machine(tmp_path):
+    def volumes(*names):
+        return [{"type": "volume", "source": name, "target": f"/{name}"} for name in names]
+
+    _, paths = relocate(
+        tmp_path, ["/data/"], a=volumes("data", "wal"), b=volumes("wal"), init=volumes("data")
+    )
+    assert {name: [path.parent.name for path in each] for name, each in paths.items()} == {
+        "a": ["a", "shared"],
+        "b": ["shared", "b"],
+        "init": ["a"],
+    }
+
+
+def test_bind_mounts_are_copied_without_data_and_without_following_links(tmp_path):
+    home = tmp_path / "home"
+    for name in ("pg/PG_VERSION", "pg/base/1", "redis/redis.conf", "redis/dump.rdb", "sentinel.conf"):
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(name)
+    (home / "redis/link").symlink_to(home / "pg")
+    os.mkfifo(home / "redis/pipe")
+    sources = [home / name for name in ("pg", "redis", "sentinel.conf", "absent")]
+    notes, paths = relocate(
+        tmp_path, a=[bind(each, f"/{each.name}") for each in sources], b=[bind(sources[2])]
+    )
+    data, mixed, file, _ = paths["a"]
+    assert not any(data.iterdir()) and not sources[3].exists()
+    assert {each.name: each.is_symlink() for each in mixed.iterdir()} == {"redis.conf": False, "link": True}
+    assert file.read_text() == "sentinel.conf" and (file.parent.name, paths["b"][0].parent.name) == ("a", "b")
+    assert notes == [
+        f"a starts with an empty volume in place of {home}/pg.",
+        f"a gets a copy of {home}/redis without the data in it.",
+        f"a starts with an empty volume in place of {home}/absent.",
+    ]
+
+
+def test_a_large_bind_mount_is_refused(tmp_path):
+    with (tmp_path / "dump.sql").open("wb") as file:
+        file.truncate(1 << 30)
+    with pytest.raises(UsageError, match="of the service a exceeds 256 MiB"):
+        relocate(tmp_path, a=[bind(tmp_path / "dump.sql")])
+
+
+def test_secrets_from_every_source_are_masked(tmp_path):
+    for name, text in {
+        ".env": "DB_PASSWORD=from-dotenv",
+        "key": "from-secret\n",
+        "conf": "masterauth from-file",
+    }.items():
+        (tmp_path / name).write_text(text)
+    service = {
+        "environment": {"ROOT_PASSWORD": "from-$$env"},
+        "command": ["redis-server", "--requirepass", "from-argv"],
+    }
+    given = config(db={**service, "volumes": [bind(tmp_path / "conf")]}) | {
+        "secrets": {"k": {"file": tmp_path / "key"}}
+    }
+    mask = user_engine.mask_for(
+        Compose(files=(str(tmp_path / "c.yaml"),), url="redis://:from%40url@db"), given
+    )
+    assert mask.text("from-dotenv from-secret from-file from-$env from-argv from@url db") == "*** " * 6 + "db"

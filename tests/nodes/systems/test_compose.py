@@ -1,0 +1,133 @@
+"""The parts of testing a Compose deployment that need no containers."""
+
+import os
+from unittest import mock
+
+import pytest
+
+from harness.analysis.step_preconditions import Observed, evaluate
+from harness.api import Injection, Operation, Outcome, Role, UsageError
+from harness.api.compose import Compose
+from harness.api.observer import StatusSample
+from harness.scenario import scenario_file
+from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.scenario import Precondition, PreconditionKind
+from nodes.systems.compose.protocols import Url
+from nodes.systems.compose.system import BALANCED_S, Primaries
+
+
+def deployment(nodes=("a", "b", "c"), **fields):
+    compose = {"files": "compose.yaml", "nodes": list(nodes), "others": ["etcd"]}
+    return scenario_file.parse({"name": "x", "compose": compose, **fields}, "s.yaml")
+
+
+@pytest.mark.parametrize(
+    ("text", "hosts", "password"),
+    [
+        (
+            "postgresql://app:a%40b@pg_1,pg-2:6432/app?target_session_attrs=primary",
+            [("pg_1", 5432), ("pg-2", 6432)],
+            "a@b",
+        ),
+        ("mysql://app@db/app", [("db", 3306)], ""),
+        ("redis+sentinel://:x:y@s/main/0", [("s", 26379)], "x:y"),
+    ],
+)
+def test_a_url_may_have_several_hosts(text, hosts, password):
+    assert (Url(text).hosts, Url(text).password) == (hosts, password)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "mongodb://a:hunter2@db",
+        "mysql://a:hunter2@x@db",
+        "mysql://a:hunter2/x@db",
+        "redis://:hunter2@db:99999",
+        "postgres://a:hunter2@db?nonsense=1",
+    ],
+)
+def test_a_malformed_url_is_refused_without_its_password(text):
+    with pytest.raises(UsageError, match="malformed") as error:
+        Url(text)
+    assert "hunter2" not in str(error.value)
+
+
+def test_the_urls_of_two_deployments_move_to_different_variables():
+    with mock.patch.dict(os.environ, clear=True):
+        saved = [Compose(files=("f",), url=url).export_url() for url in ("one", "two", "one")]
+        assert [(each.url, each.url_env, each.read_url()) for each in saved] == [
+            ("", "ACKED_URL", "one"),
+            ("", "ACKED_URL_2", "two"),
+            ("", "ACKED_URL", "one"),
+        ]
+
+
+def test_a_promoted_node_gets_a_new_epoch_only_when_the_url_leads_to_it():
+    primaries = Primaries()
+    primaries.writable = {"a": True, "b": True, "c": False}
+    primaries.reached("a", 0)
+    assert [primaries.status(each).epoch for each in "ab"] == [1, 0]
+    primaries.reached("b", 1)
+    assert [(each.role, each.epoch) for each in map(primaries.status, "abc")] == [
+        (Role.PRIMARY, 1),
+        (Role.PRIMARY, 2),
+        (Role.REPLICA, 0),
+    ]
+
+
+def test_load_balancing_between_writable_nodes_is_not_a_failover():
+    primaries = Primaries()
+    primaries.writable, primaries.peers = {"a": True, "b": True}, {"a", "b"}
+    for second in range(100):
+        primaries.reached("ab"[second % 2], second)
+    assert (primaries.status("a").epoch, primaries.status("b").role) == (1, Role.REPLICA)
+    primaries.reached("b", 100 + BALANCED_S)
+    assert (primaries.status("b").epoch, primaries.status("a").role) == (2, Role.REPLICA)
+
+
+@pytest.mark.parametrize(
+    ("new_epoch", "count", "writes", "expected"),
+    [(2, 1, 0, (True, True)), (0, 1, 0, (False, True)), (0, 0, 1, (False, True)), (0, 0, 0, (False, False))],
+)
+def test_a_run_without_a_failover_does_not_meet_its_precondition(new_epoch, count, writes, expected):
+    cut = Injection(
+        id=0, name="lost", fault="power-cut", targets=("a",), effects=(), from_ns=2, injected_ns=2
+    )
+    samples = [
+        StatusSample(at_ns=1, node="a", role=Role.PRIMARY, epoch=1),
+        StatusSample(at_ns=5, node="b", role=Role.PRIMARY, epoch=new_epoch),
+    ]
+    write = Operation(id=0, process=0, f="append", node="a", call_ns=3, return_ns=4, outcome=Outcome.OK)
+    replaced = Precondition(PreconditionKind.REPLACED, of="lost", count=count)
+    result = evaluate(replaced, cut, Observed([cut], [write] * writes, samples), 9, during=True)
+    assert (result.met, result.applies) == expected
+
+
+@pytest.mark.parametrize("name", FAULT_SCENARIOS)
+@pytest.mark.parametrize("nodes", ["a", "ab", "abc"])
+def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_needs(name, nodes):
+    scenario, kind = matrix.scenario(deployment(nodes), matrix.MatrixColumn(name), 1), FAULT_SCENARIOS[name]
+    assert scenario_file.parse(scenario_file.dump(scenario), "saved") == scenario
+    assert bool(scenario.does_not_apply) == (
+        len(nodes) < kind.nodes or name in ("probe", "switchover", "replica-rebuilt")
+    )
+    assert {step.fault for step in scenario.faults}.isdisjoint({"promote", "switchover"})
+    required = {each.that for step in scenario.faults for each in (*step.before, *step.during)}
+    assert bool(required & {"replaced", "successor"}) == (kind.failover and not scenario.does_not_apply)
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"mode": "sync"}, "mode: the Compose file determines this"),
+        ({"backend": "sim"}, "backend: the Compose file determines this"),
+        ({"compose": {"file": "c.yaml"}}, "compose.file: unknown field.*files"),
+        ({"compose": {}}, "compose.files: missing"),
+        ({"faults": [{"kill": {}, "target": "etdc", "at_s": 1}]}, "neither a role nor a node.*etcd"),
+    ],
+)
+def test_a_wrong_scenario_is_refused(fields, message):
+    with pytest.raises(UsageError, match=message):
+        deployment(**fields)

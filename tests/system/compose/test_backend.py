@@ -1,0 +1,230 @@
+"""The faults, the safety and the errors of the backend `compose`, tested on small Redis deployments."""
+
+import json
+import os
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from nodes.agent.linux.disk import loop_devices
+from tests.support.compose import ACKED, IMAGE, acked, result_of, verify
+from tests.support.effort import sample
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.needs("disk faults", "Compose")
+
+PASSWORD = "pw-7f3k9"  # noqa: S105 - it protects a temporary server
+URL = f"redis://:{PASSWORD}@db"
+DEPLOYMENT = {"files": "compose.yaml", "url": URL, "images": str(IMAGE)}
+KNOWN = {**DEPLOYMENT, "nodes": ["db"], "others": []}
+"""With these keys, Acked skips the first start of the deployment, which saves time."""
+
+
+def redis(fsync="always", **options):
+    command = f"redis-server --appendonly yes --appendfsync {fsync} --repl-diskless-sync-delay 0"
+    return {
+        "image": "acked-example",
+        "working_dir": "/var/lib/redis",
+        "restart": "always",
+        "env_file": "db.env",
+        "command": [
+            "sh",
+            "-c",
+            f"echo $$DB_PASS; exec {command} --requirepass $$DB_PASS --masterauth $$DB_PASS",
+        ],
+        **options,
+    }
+
+
+def write_compose(**services):
+    Path("db.env").write_text(f"DB_PASS={PASSWORD}\n")
+    volumes = {"data": {"name": "production", "external": True}}
+    Path("compose.yaml").write_text(json.dumps({"services": services, "volumes": volumes}))
+
+
+def write_scenario(name, *faults, compose=KNOWN, **fields):
+    """Write a scenario that injects the faults one after another, each while writes are acknowledged."""
+    steps = [
+        {**fault, "target": "db", "at_s": 1 + number, "for_s": 0.5, "when": "acknowledged", "wait_s": 60}
+        for number, fault in enumerate(faults)
+    ]
+    scenario = {"name": name, "compose": compose, "time_limit_s": len(steps) + 1, "faults": steps, **fields}
+    Path(f"{name}.yaml").write_text(json.dumps(scenario))
+    return f"{name}.yaml"
+
+
+STORAGE = {
+    "layer": [],
+    "named": ["data:/var/lib/redis"],
+    "anonymous": ["/var/lib/redis"],
+    "bind": ["./data:/var/lib/redis"],
+}
+
+
+@pytest.mark.parametrize("storage", sample(STORAGE, {"layer", "bind"}))
+def test_a_kill_keeps_unflushed_data_a_power_cut_drops_it_and_a_wipe_drops_everything(storage):
+    Path("data").mkdir()
+    Path("data/dump.rdb").write_text("production")
+    write_compose(db=redis("no", volumes=STORAGE[storage]))
+    acked("run", *(write_scenario(each, {each: {}}) for each in ("kill", "power-cut", "disk-loss")), code=1)
+    assert result_of("kill")["verdict"] == "passed"
+    assert result_of("power-cut")["lost"] > 0 and result_of("disk-loss")["lost"] > 0
+    assert {path.name: path.read_text() for path in Path("data").iterdir()} == {"dump.rdb": "production"}
+
+
+def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_file():
+    sidecar = {"image": "acked-example", "command": "sleep 1d", "init": True, "network_mode": "service:db"}
+    write_compose(db=redis(), sidecar=sidecar)
+    faults = [{name: {}} for name in ("pause", "stop", "kill", "power-cut", "slow-disk", "flush-error")]
+    output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
+    assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7
+    assert "Z ***\n" in Path("runs/latest/logs/db/container.log").read_text() and PASSWORD not in output
+    assert [path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD in path.read_text()] == []
+
+
+def test_a_deployment_that_does_not_fail_over_is_inconclusive():
+    write_compose(db=redis(), replica=redis())
+    setup = f"--setup=docker compose exec replica redis-cli -e -a {PASSWORD} replicaof db 6379"
+    output = verify(
+        "compose.yaml",
+        f"{URL},replica",
+        setup,
+        "--scenario=primary-destroyed",
+        "--failover-timeout=3",
+        code=2,
+    )
+    assert "Redis nodes: db (primary), replica" in output and "no failover happened" in output
+
+
+def test_data_that_cannot_lose_power_is_inconclusive():
+    backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
+    write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)
+    scenario = write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]})
+    assert "cannot put /var/lib/redis of db on a disk that loses power" in acked("run", scenario, code=2)
+
+
+@pytest.mark.parametrize(
+    ("options", "url", "code", "message"),
+    [
+        ({"privileged": True}, URL, 64, "refuses `privileged` in the service db"),
+        ({"imagee": "x"}, URL, 64, "imagee"),
+        (
+            {"image": "absent"},
+            URL,
+            64,
+            "image absent of the service db is not available, because no Docker engine",
+        ),
+        ({}, f"{URL}x", 64, 'no service "dbx". Its services are db'),
+        ({"command": "ls /absent", "restart": "no"}, URL, 3, "db (exited with status 2) ls: cannot access"),
+        pytest.param({}, f"{URL}:1", 3, "not ready after 90 s", marks=pytest.mark.long),
+        pytest.param({}, "redis://:mistaken@db", 3, "user name or password is wrong", marks=pytest.mark.long),
+    ],
+)
+def test_a_deployment_that_cannot_run_gets_one_error(options, url, code, message):
+    write_compose(db=redis(**options))
+    output = verify("compose.yaml", url, "--set=ready_s=90", code=code)
+    assert output.count(message) == 1 and "Traceback" not in output and PASSWORD not in output
+
+
+def test_ctrl_c_leaves_nothing_behind_and_the_next_run_cleans_up_after_sigkill(tmp_path, monkeypatch):
+    def groups(pid):
+        return [path for path, _, _ in os.walk("/sys/fs/cgroup") if path.endswith(f"/acked-compose-{pid}")]
+
+    def disks():
+        return [image for image in loop_devices().values() if str(tmp_path) in image]
+
+    def interrupt(number):
+        injections = Path(number.name, "injections.jsonl")
+        with subprocess.Popen([*ACKED, "run", scenario, "--directory", number.name]) as run:
+            wait_until(lambda: injections.exists() and "stopped" in injections.read_text(), "the pause", 300)
+            assert groups(run.pid) and disks()
+            run.send_signal(number)
+        wait_until(lambda: not disks(), "the release of the loop devices")
+        return run.pid
+
+    (scratch := tmp_path / "scratch").mkdir()
+    monkeypatch.setenv("TMPDIR", str(scratch))
+    write_compose(db=redis())
+    scenario = write_scenario("long", faults=[{"pause": {}, "target": "db", "at_s": 1}], time_limit_s=400)
+    killed = interrupt(signal.SIGKILL)
+    assert any(scratch.iterdir())
+    interrupted = interrupt(signal.SIGINT)
+    assert (groups(killed), groups(interrupted), list(scratch.iterdir())) == ([], [], [])
+    assert str(tmp_path) not in Path("/proc/self/mounts").read_text()
+
+
+@pytest.fixture
+def users_docker(monkeypatch):
+    """Start an engine that stands for the user's own, and return a function that runs its client."""
+
+    def docker(*arguments):
+        return subprocess.run(
+            ["docker", *arguments], capture_output=True, text=True, check=False
+        ).stdout.strip()
+
+    script = """
+        for each in /run /opt /etc/docker; do [ ! -d $each ] || mount -t tmpfs tmpfs $each; done
+        exec dockerd --data-root "$1/data" --host "$DOCKER_HOST" --bridge none --iptables=false
+    """
+    with tempfile.TemporaryDirectory() as home:
+        monkeypatch.setenv("DOCKER_HOST", f"unix://{home}/socket")
+        argv = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", script, "sh", home]
+        with subprocess.Popen(argv) as engine:
+            try:
+                wait_until(lambda: docker("network", "ls"), "the engine")
+                yield docker
+            finally:
+                engine.kill()
+
+
+def test_the_users_engine_builds_the_image_and_keeps_its_data(users_docker):
+    users_docker("load", "--input", IMAGE)
+    users_docker("volume", "create", "production")
+    data = Path(users_docker("volume", "inspect", "--format={{.Mountpoint}}", "production"))
+    (data / "dump.rdb").write_text("production")
+    Path("Dockerfile").write_text("FROM acked-example\nVOLUME /cache\n")
+    write_compose(db=redis(image="built", build=".", volumes=STORAGE["named"]))
+    acked("run", write_scenario("wipe", {"disk-loss": {}}, compose={**KNOWN, "images": []}), code=1)
+    assert {path.name: path.read_text() for path in data.iterdir()} == {"dump.rdb": "production"}
+    assert (
+        users_docker("ps", "--all", "--quiet") == ""
+        and users_docker("volume", "ls", "--quiet") == "production"
+    )
+
+
+def test_the_pytest_plugin_accepts_a_deployment():
+    write_compose(db=redis("no"))
+    Path("test_it.py").write_text(
+        "def test_it(acked):\n"
+        f"    cluster = acked.start(compose={DEPLOYMENT!r})\n"
+        "    cluster.heal(cluster.inject('power-cut', cluster.primary()))\n"
+        "    assert cluster.finish().lost\n"
+    )
+    subprocess.run([ACKED[0], "-m", "pytest", "test_it.py"], check=True)
+
+
+@pytest.mark.long
+def test_fuzzing_finds_a_missing_flush():
+    write_compose(db=redis("no"))
+    options = ("--compose=compose.yaml", f"--url={URL}", f"--images={IMAGE}", "--failover-timeout=5")
+    assert "lost" in acked("fuzz", *options, "--fault=power-cut", "--seeds=2", "--no-shrink", code=1)
+
+
+@pytest.mark.long
+def test_a_nightly_plan_accepts_a_deployment():
+    write_compose(db=redis())
+    shared = {"set": {"compose": {**DEPLOYMENT, "failover_timeout_s": 5}}}
+    entries = [
+        {"scenarios": ["all-lose-power", "primary-isolated"], **shared},
+        {"generated": "all", **shared},
+    ]
+    Path("plan.yaml").write_text(
+        json.dumps({"budget": "20m", "seeds": {"fixed": [1], "new": 0}, "matrix": entries})
+    )
+    assert "2 passed, 1 not applicable" in acked("nightly", "plan.yaml", code=0)
+    assert [
+        path for path in Path("nightly").rglob("*") if path.is_file() and PASSWORD in path.read_text()
+    ] == []

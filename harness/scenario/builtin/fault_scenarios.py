@@ -199,8 +199,9 @@ def _replica_lags(timing: ScenarioTiming) -> Iterator[FaultStep]:
         fault="partition", target=target, at_s=0, for_s=destroyed_at_s(LAG_S), bind="lag", options=_ISOLATED
     )
     lagging = Precondition(PreconditionKind.ACKNOWLEDGED, since="lag", count=SOME_WRITES)
-    if timing.failover_timeout_s:  # a deployment may wait for this replica
-        lagging = writes_attempted("lag", timing.beyond_s)
+    if timing.failover_timeout_s:
+        # A deployment may wait for this replica, or need some seconds to choose another synchronous replica.
+        lagging = replace(writes_attempted("lag", timing.beyond_s), count=1000)
     yield from destroy_primary(timing, LAG_S, lagging)
 
 

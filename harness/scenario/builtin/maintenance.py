@@ -73,7 +73,9 @@ def _rolling_restart(timing: ScenarioTiming) -> Iterator[FaultStep]:
         yield _stop(0, BRIEF_S, "last")
         return
     at_s = replicas * _TURN_S
-    yield replace(_delay(timing, at_s, 2 * STEP_GAP_S), before=back, options=_SHUTDOWN_DELAY)
+    delay = replace(_delay(timing, at_s, 2 * STEP_GAP_S), before=back, options=_SHUTDOWN_DELAY)
+    # Acked cannot delay the packets of a deployment.
+    yield replace(delay, fault="slow", otherwise=None, options={}) if timing.failover_timeout_s else delay
     yield replace(
         _stop(at_s + STEP_GAP_S, BRIEF_S, "last"),
         target="$lag",

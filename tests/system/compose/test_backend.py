@@ -114,11 +114,11 @@ def test_data_that_cannot_lose_power_is_inconclusive():
         (
             {"image": "absent"},
             URL,
-            64,
+            3,
             "image absent of the service db is not available, because no Docker engine",
         ),
         ({}, f"{URL}x", 64, 'no service "dbx". Its services are db'),
-        ({"command": "ls /absent", "restart": "no"}, URL, 3, "db (exited with status 2) ls: cannot access"),
+        ({"command": "ls /absent", "restart": "no"}, URL, 3, "db (exited with status 2) acked: ls: cannot access"),
         pytest.param({}, f"{URL}:1", 3, "not ready after 90 s", marks=pytest.mark.long),
         pytest.param({}, "redis://:mistaken@db", 3, "user name or password is wrong", marks=pytest.mark.long),
     ],
@@ -203,7 +203,7 @@ def test_the_pytest_plugin_accepts_a_deployment():
         "    cluster.heal(cluster.inject('power-cut', cluster.primary()))\n"
         "    assert cluster.finish().lost\n"
     )
-    subprocess.run([ACKED[0], "-m", "pytest", "test_it.py"], check=True)
+    subprocess.run([ACKED[0], "-m", "pytest", "-p", "harness.testing.plugin", "test_it.py"], check=True)
 
 
 @pytest.mark.long

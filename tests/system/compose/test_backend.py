@@ -82,7 +82,9 @@ def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_fil
     output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
     assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7
     assert "Z ***\n" in Path("runs/latest/logs/db/container.log").read_text() and PASSWORD not in output
-    assert [path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD in path.read_text()] == []
+    assert [
+        path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()
+    ] == []
 
 
 def test_a_deployment_that_does_not_fail_over_is_inconclusive():
@@ -118,7 +120,12 @@ def test_data_that_cannot_lose_power_is_inconclusive():
             "image absent of the service db is not available, because no Docker engine",
         ),
         ({}, f"{URL}x", 64, 'no service "dbx". Its services are db'),
-        ({"command": "ls /absent", "restart": "no"}, URL, 3, "db (exited with status 2) acked: ls: cannot access"),
+        (
+            {"command": "ls /absent", "restart": "no"},
+            URL,
+            3,
+            "db (exited with status 2) acked: ls: cannot access",
+        ),
         pytest.param({}, f"{URL}:1", 3, "not ready after 90 s", marks=pytest.mark.long),
         pytest.param({}, "redis://:mistaken@db", 3, "user name or password is wrong", marks=pytest.mark.long),
     ],
@@ -226,5 +233,7 @@ def test_a_nightly_plan_accepts_a_deployment():
     )
     assert "2 passed, 1 not applicable" in acked("nightly", "plan.yaml", code=0)
     assert [
-        path for path in Path("nightly").rglob("*") if path.is_file() and PASSWORD in path.read_text()
+        path
+        for path in Path("nightly").rglob("*")
+        if path.is_file() and PASSWORD.encode() in path.read_bytes()
     ] == []

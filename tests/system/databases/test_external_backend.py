@@ -68,7 +68,7 @@ class Pair:
 @pytest.fixture
 def pair() -> Iterator[Pair]:
     start = """
-        initdb -N -A trust --no-locale -E UTF8 a
+        initdb -N -A trust --no-locale -E SQL_ASCII a
         printf "fsync=off\nunix_socket_directories=''" >>a/postgresql.conf
         pg_ctl -D a -l a.log -o "-p $A" start
         pg_basebackup -N -R -c fast -p $A -D b; pg_ctl -D b -l b.log -o "-p $B" start

@@ -5,4 +5,4 @@ cat >/tmp/init.sql <<SQL
 SET sql_log_bin = 0;
 GRANT ALL ON *.* TO admin IDENTIFIED BY '$ADMIN_PASSWORD' WITH GRANT OPTION;
 SQL
-exec mariadbd --init-file=/tmp/init.sql "$@"
+exec mariadbd --socket=/tmp/socket --bind-address=0.0.0.0 --pid-file=/tmp/pid --init-file=/tmp/init.sql "$@"

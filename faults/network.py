@@ -1,13 +1,14 @@
 """The network partition fault, and the shapes that a partition can have.
 
 Each shape is computed as a directed graph. The vertices are the nodes and `CLIENTS`, which stands for all clients.
+An edge from A to B means that A can send packets to B.
 Most shapes and their names come from Jepsen's nemesis (Kingsbury, 2013 onward).
 """
 
 import asyncio
 import enum
 import itertools
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 import networkx as nx
@@ -97,23 +98,9 @@ def cut_links(
     `seed` determines the random choices: the order of the ring, and which nodes are on each side of the bridge.
     The result is empty if the shape is impossible, such as a majority ring of two nodes.
     """
-    graph = build_graph(shape, nodes, targets, direction=direction, seed=seed)
-    places = (*nodes, CLIENTS)
-    return frozenset(pair for pair in itertools.permutations(places, 2) if not graph.has_edge(*pair))
-
-
-def build_graph(
-    shape: Shape,
-    nodes: Sequence[str],
-    targets: Collection[str],
-    *,
-    direction: Direction = Direction.MUTE,
-    seed: int = 0,
-) -> "Graph":
-    """Return a graph with an edge from A to B if A can send packets to B in a network of this shape."""
     order = Draws(seed).shuffled(nodes)
     others = [node for node in order if node not in targets]
-    graph = _complete_graph(nodes)
+    graph = nx.DiGraph(itertools.permutations((*nodes, CLIENTS), 2))
     match shape:
         case Shape.HALVES:
             _separate(graph, targets, others)
@@ -132,11 +119,7 @@ def build_graph(
             graph.remove_edges_from(itertools.product(targets, others))
         case Shape.ONE_WAY:
             graph.remove_edges_from(itertools.product(others, targets))
-    return graph
-
-
-def _complete_graph(nodes: Iterable[str]) -> "Graph":
-    return nx.DiGraph(itertools.permutations((*nodes, CLIENTS), 2))
+    return frozenset(nx.non_edges(graph))
 
 
 def _separate(graph: "Graph", one: Collection[str], other: Collection[str]) -> None:
@@ -156,9 +139,8 @@ def _make_ring(graph: "Graph", order: Sequence[str], targets: Collection[str]) -
         return
     each_side = (len(order) // 2 + 1) // 2
     ring = nx.circulant_graph(len(order), list(range(1, each_side + 1)))
-    for one, other in itertools.combinations(range(len(order)), 2):
-        if not ring.has_edge(one, other):
-            _separate(graph, [order[one]], [order[other]])
+    for one, other in nx.non_edges(ring):
+        _separate(graph, [order[one]], [order[other]])
 
 
 _OPEN_S = 2.0

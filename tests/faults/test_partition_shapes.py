@@ -1,12 +1,11 @@
 import itertools
 from collections.abc import Collection
 
-import networkx as nx
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from faults.network import DEFAULT_TARGETS, Direction, Shape, build_graph, cut_links
+from faults.network import DEFAULT_TARGETS, Direction, Shape, cut_links
 from harness.api.machine import CLIENTS, Link
 
 NODES = st.integers(2, 12).map(lambda count: tuple(f"n{index}" for index in range(1, count + 1)))
@@ -38,8 +37,6 @@ def test_cut_links_are_deterministic_and_match_the_graph_of_the_shape(
     assert links == cut_links(shape, nodes, list(targets), direction=direction, seed=seed)
     assert links <= set(itertools.permutations((*nodes, CLIENTS), 2))
     assert is_symmetric(links) is (shape is not Shape.ONE_WAY or not links)
-    graph = build_graph(shape, nodes, targets, direction=direction, seed=seed)
-    assert links == set(nx.complement(graph).edges)
 
 
 @given(SHAPES, nodes_and_targets(), SEEDS)

@@ -43,16 +43,6 @@ class SimulatedMachine:
         self._injector = DiskFaultInjector(self.disk, streams.part(f"breakage {self.name}"))
         self._drifts: dict[str, int] = {}
 
-    async def directory_of(self, user: str) -> str:
-        directory = Path(self.directory, user)
-        files = self.disk.view("directory")
-        try:
-            files.make_directory(directory)
-            files.sync_directory(directory)
-        finally:
-            self.disk.release("directory")
-        return str(directory)
-
     async def run(
         self,
         argv: Sequence[str],

@@ -239,17 +239,6 @@ def test_the_end_of_a_process_closes_its_connections(world: World) -> None:
     world.run(scenario)
 
 
-def test_a_user_has_a_directory_that_outlives_the_power(world: World) -> None:
-    async def scenario(little: Little) -> None:
-        directory = await little["n1"].directory_of("postgres")
-        await little["n1"].cut_power()
-        await little["n1"].restore_power()
-        assert await little["n1"].exists(directory)
-        assert await little["n1"].directory_of("postgres") == directory
-
-    world.run(scenario)
-
-
 @pytest.mark.parametrize("fault", ["kill", "cut_power", "wipe", "crash_at"])
 def test_no_report_is_dated_after_the_fault_that_ended_its_process(world: World, fault: str) -> None:
     reported_ns: list[int] = []

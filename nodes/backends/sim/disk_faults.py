@@ -17,30 +17,30 @@ _OF_FLUSHES = (DiskFault.LYING_FLUSH, DiskFault.FLUSH_ERROR, DiskFault.SLOW)
 _PROBE = Path("/probe")
 
 
-class DiskFaultInjector:
-    """The faults of one disk. `streams` provides the random numbers that choose which bits are flipped."""
+class SimulatedDiskFaults:
+    """The disk faults of a simulated machine. The random numbers of `streams` choose which bits are flipped."""
 
     def __init__(self, disk: SimulatedDisk, streams: RandomStreams) -> None:
-        self._disk = disk
-        self._streams = streams
+        self.disk = disk
+        self._rot_streams = streams
         self._active: dict[str, tuple[DiskFault, int]] = {}
         """The fault of each injection, with its delay in ns (SLOW) or the disk's capacity in bytes (FULL)."""
         self._probes = 0
 
-    def begin(self, key: str, fault: DiskFault, amount: int) -> None:
+    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
         if fault is DiskFault.FULL:
-            amount += self._disk.used_bytes
+            amount += self.disk.used_bytes
         self._active[key] = fault, amount
         if fault is DiskFault.FLUSH_ERROR:
-            self._disk.faults.sync_error = True
+            self.disk.faults.sync_error = True
         else:
             self._set_lasting()
 
-    def end(self, key: str) -> bool:
+    async def heal_disk(self, key: str) -> bool:
         """End one injection. Return False if another injection of the same fault is still active."""
         if key not in self._active:
             return True
-        (fault, _), faults = self._active.pop(key), self._disk.faults
+        (fault, _), faults = self._active.pop(key), self.disk.faults
         self._set_lasting()
         if self._amounts(fault):
             return False
@@ -50,22 +50,22 @@ class DiskFaultInjector:
             self._write_out()
         return True
 
-    def rot(self, bits: int) -> int:
+    async def rot(self, bits: int) -> int:
         """Flip durable bits, and return how many were flipped."""
         return sum(self._rot() for _ in range(bits))
 
-    def effect_counts(self) -> Mapping[DiskFault, int]:
-        return {fault: self._disk.faults.effect_counts[fault] for fault in DiskFault}
+    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
+        return {fault: self.disk.faults.effect_counts[fault] for fault in DiskFault}
 
-    def use(self, fault: DiskFault) -> int:
+    async def disk_use(self, fault: DiskFault) -> int:
         """Return the number of flushes so far if `fault` affects flushes, and otherwise the number of writes."""
-        faults = self._disk.faults
+        faults = self.disk.faults
         return faults.flushes if fault in _OF_FLUSHES else faults.writes
 
-    def probe(self) -> DiskProbe:
+    def _probe(self) -> DiskProbe:
         """Test the disk by writing and flushing a file. `took_ns` reports the delay that faults have added."""
         with self._uncounted():
-            probe, faults = self._write_probe(), self._disk.faults
+            probe, faults = self._write_probe(), self.disk.faults
             if not probe.full:
                 return probe
             capacity, faults.capacity_bytes = faults.capacity_bytes, None
@@ -78,20 +78,20 @@ class DiskFaultInjector:
         return [amount for each, amount in self._active.values() if each is fault]
 
     def _set_lasting(self) -> None:
-        """Apply all active faults to the disk, except flush errors, which `begin` sets only once."""
-        faults = self._disk.faults
+        """Apply all active faults to the disk, except flush errors, which `break_disk` sets only once."""
+        faults = self.disk.faults
         faults.lying = bool(self._amounts(DiskFault.LYING_FLUSH))
         faults.stall_ns = sum(self._amounts(DiskFault.SLOW))
         faults.capacity_bytes = min(self._amounts(DiskFault.FULL), default=None)
 
     def _rot(self) -> bool:
         """Flip a bit in a random file, preferring larger files. Return False if the disk is empty."""
-        disk = self._disk
+        disk = self.disk
         sizes = {path: len((disk.durable_bytes(path) or b"").rstrip(b"\0")) for path in disk.durable_paths()}
         total = sum(sizes.values())
         if not total:
             return False
-        place = self._streams.below("rotten byte", total)
+        place = self._rot_streams.below("rotten byte", total)
         for path, size in sizes.items():
             if place < size:
                 return disk.rot(path) is not None
@@ -101,15 +101,15 @@ class DiskFaultInjector:
     def _write_out(self) -> None:
         """Write the data that was left unflushed while the disk only pretended to flush."""
         with self._uncounted():
-            for node in list(self._disk.names.visible.values()):
+            for node in list(self.disk.names.visible.values()):
                 if isinstance(node, File) and node.unflushed:
-                    self._disk.flush(node, len(node.unflushed))
-            self._disk.flush_names()
+                    self.disk.flush(node, len(node.unflushed))
+            self.disk.flush_names()
 
     @contextmanager
     def _uncounted(self) -> Iterator[None]:
         """Access the disk without changing its counters or triggering a pending flush error."""
-        faults = self._disk.faults
+        faults = self.disk.faults
         effect_counts, error = Counter(faults.effect_counts), faults.sync_error
         writes, flushes = faults.writes, faults.flushes
         faults.sync_error = False
@@ -120,16 +120,16 @@ class DiskFaultInjector:
             faults.writes, faults.flushes = writes, flushes
 
     def _write_probe(self) -> DiskProbe:
-        files = self._disk.view("probe")
+        files = self.disk.view("probe")
         self._probes += 1  # write unique content, because an earlier probe's file may still be on the disk
         content = self._probes.to_bytes(8, "big") * 512
         try:
             descriptor = files.open(_PROBE, create=True, truncate=True)
             files.write(descriptor, content, 0)
-            took_ns = self._disk.stalled_ns()
+            took_ns = self.disk.stalled_ns()
             files.sync(descriptor)
             files.sync_directory(_PROBE.parent)
-            durable = self._disk.durable_bytes(_PROBE) == content
+            durable = self.disk.durable_bytes(_PROBE) == content
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
@@ -139,4 +139,4 @@ class DiskFaultInjector:
         finally:
             if files.exists(_PROBE):
                 files.unlink(_PROBE)
-            self._disk.release("probe")
+            self.disk.release("probe")

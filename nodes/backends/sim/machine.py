@@ -12,19 +12,19 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness import files, plugins
-from harness.api.capabilities import ClockReading, DiskFault, DiskProbe, Point
+from harness.api.capabilities import ClockReading, DiskProbe, Point
 from harness.api.injection import Stall
 from harness.api.machine import CommandResult, OnLine
 from harness.errors import NodeError
 from harness.interpreter import Imports
-from nodes.backends.sim.disk_faults import DiskFaultInjector
+from nodes.backends.sim.disk_faults import SimulatedDiskFaults
 from nodes.backends.sim.process import Breakpoint, Program, SimulatedKernel, SimulatedProcess
 from nodes.backends.sim.random_streams import RandomStreams
 
 _STORE = "nodes.reference"
 
 
-class SimulatedMachine:
+class SimulatedMachine(SimulatedDiskFaults):
     """A `Machine` that supports process, power, disk and clock faults."""
 
     directory = "/data"
@@ -33,14 +33,13 @@ class SimulatedMachine:
         self, kernel: SimulatedKernel, address: str, streams: RandomStreams, on_line: OnLine | None
     ) -> None:
         self.name = kernel.station.name
+        super().__init__(kernel.disk, streams.part(f"breakage {self.name}"))
         self.address = address
-        self.disk = kernel.disk
         self._kernel = kernel
         self._loop = kernel.loop
         self._streams = streams
         self._on_line = on_line
         self._pids = itertools.count(100)
-        self._injector = DiskFaultInjector(self.disk, streams.part(f"breakage {self.name}"))
         self._drifts: dict[str, int] = {}
 
     async def run(
@@ -169,18 +168,6 @@ class SimulatedMachine:
     async def disk_identity(self) -> str:
         return self.disk.identity
 
-    async def break_disk(self, key: str, fault: DiskFault, *, amount: int = 0) -> None:
-        self._injector.begin(key, fault, amount)
-
-    async def heal_disk(self, key: str) -> bool:
-        return self._injector.end(key)
-
-    async def disk_fault_counts(self) -> Mapping[DiskFault, int]:
-        return self._injector.effect_counts()
-
-    async def disk_use(self, fault: DiskFault) -> int:
-        return self._injector.use(fault)
-
     async def stall_flushes(self, key: str) -> None:
         if self._kernel.station.powered:
             self._kernel.stalls.begin(key)
@@ -193,13 +180,10 @@ class SimulatedMachine:
             self._kernel.release_flushes()
         return alone
 
-    async def rot(self, bits: int) -> int:
-        return self._injector.rot(bits)
-
     async def probe_disk(self) -> DiskProbe:
         if not self._kernel.station.powered:
             raise NodeError(f"{self.name} has no power")
-        probe = self._injector.probe()
+        probe = self._probe()
         took_ns = self._kernel.mean_flush_ns + probe.took_ns
         await asyncio.sleep(took_ns / 1e9)
         return replace(probe, took_ns=took_ns)

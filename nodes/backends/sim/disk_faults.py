@@ -1,5 +1,6 @@
 """Injects faults into a simulated disk. Each injection is identified by a key, so that injections can overlap."""
 
+import dataclasses
 import errno
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -65,14 +66,11 @@ class SimulatedDiskFaults:
     def _probe(self) -> DiskProbe:
         """Test the disk by writing and flushing a file. `took_ns` reports the delay that faults have added."""
         with self._uncounted():
-            probe, faults = self._write_probe(), self.disk.faults
+            probe = self._write_probe()
             if not probe.full:
                 return probe
-            capacity, faults.capacity_bytes = faults.capacity_bytes, None
-            try:
-                return replace(self._write_probe(), full=True)
-            finally:
-                faults.capacity_bytes = capacity
+            self.disk.faults.capacity_bytes = None
+            return replace(self._write_probe(), full=True)
 
     def _amounts(self, fault: DiskFault) -> list[int]:
         return [amount for each, amount in self._active.values() if each is fault]
@@ -108,16 +106,13 @@ class SimulatedDiskFaults:
 
     @contextmanager
     def _uncounted(self) -> Iterator[None]:
-        """Access the disk without changing its counters or triggering a pending flush error."""
+        """Give the disk a temporary copy of its faults, without a pending flush error, to keep its counters."""
         faults = self.disk.faults
-        effect_counts, error = Counter(faults.effect_counts), faults.sync_error
-        writes, flushes = faults.writes, faults.flushes
-        faults.sync_error = False
+        self.disk.faults = dataclasses.replace(faults, sync_error=False, effect_counts=Counter())
         try:
             yield
         finally:
-            faults.effect_counts, faults.sync_error = effect_counts, error
-            faults.writes, faults.flushes = writes, flushes
+            self.disk.faults = faults
 
     def _write_probe(self) -> DiskProbe:
         files = self.disk.view("probe")

@@ -61,7 +61,7 @@ def mark(kind: int, index: int) -> bytes:
 def first_mark(files: Files, path: Path) -> int | None:
     """Return the type of the mark at the start of a segment, or None if there is none."""
     with opened(files, path) as descriptor:
-        frame = _intact_frame(files.read(descriptor, MARK_BYTES, HEADER.size), 0)
+        frame = intact_frame(files.read(descriptor, MARK_BYTES, HEADER.size), 0)
     index, kind = position(frame) if frame else (None, None)
     return kind if index == 0 else None
 
@@ -124,7 +124,7 @@ def _marks(data: bytes, offset: int, kind: int) -> list[int]:
     """Return the log indexes stored in the intact marks of type `kind` after byte `offset`."""
     values: list[int] = []
     while (offset := data.find(HEAD.pack(0, kind), offset)) >= 0:
-        frame = _intact_frame(data, offset - FRAME.size)
+        frame = intact_frame(data, offset - FRAME.size)
         if frame is not None and len(frame) == MARK_BYTES:
             values.append(_value(frame))
         offset += 1
@@ -135,7 +135,8 @@ def _value(frame: bytes) -> int:
     return int(VALUE.unpack_from(frame, FRAME.size + HEAD.size)[0])
 
 
-def _intact_frame(data: bytes, offset: int) -> bytes | None:
+def intact_frame(data: bytes, offset: int) -> bytes | None:
+    """Return the frame at `offset`, or None if it is missing or damaged."""
     try:
         return frame_at(data, offset)
     except DamageError:

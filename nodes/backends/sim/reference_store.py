@@ -5,8 +5,6 @@ simulator therefore suppresses those events, and emits its own as soon as an ent
 """
 
 import json
-import struct
-import zlib
 from argparse import ArgumentParser
 from collections.abc import Callable, Sequence
 from functools import cache, lru_cache, partial
@@ -17,8 +15,8 @@ from nodes.backends.sim.disk import SimulatedDisk
 from nodes.backends.sim.disk_files import Ranges
 from nodes.backends.sim.process import SimulatedProcess
 from nodes.backends.sim.store_steps import StepTracer
-from nodes.reference.log import FRAME, HEAD, Range
-from nodes.reference.wal import BASE, CUT, HEADER, VALUE
+from nodes.reference.log import FRAME, HEAD, Range, position
+from nodes.reference.wal import BASE, CUT, HEADER, VALUE, intact_frame
 from nodes.source_code import OWN_CODE, load
 
 
@@ -56,8 +54,6 @@ def _parser(code: str) -> ArgumentParser:
 
 
 _SNAPSHOT_HEAD_BYTES = 8
-_ENTRY = struct.Struct(FRAME.format + HEAD.format[1:])
-_ENTRY_BYTES, _FRAME_BYTES, _HEAD_BYTES = _ENTRY.size, FRAME.size, HEAD.size
 _STORED = b'{"event":"stored"'
 _TRUNCATED = b'{"event":"truncated"'
 
@@ -99,14 +95,14 @@ class LogWatch:
             begin = HEADER.size
         content, offset = self._disk.durable_tail(path, begin), 0
         found: list[Range] = []
-        while (entry := _entry(content, offset)) is not None:
-            index, epoch, end = entry
+        while (frame := intact_frame(content, offset)) is not None:
+            index, epoch = position(frame)
             if index and not (self._truncated and self._is_truncated(epoch, index)):
                 _extend(found, epoch, index)
             elif not index and epoch in (CUT, BASE):
                 self._truncated.clear()
-                _cut(found, VALUE.unpack_from(content, offset + _ENTRY_BYTES)[0])
-            offset = end
+                _cut(found, VALUE.unpack_from(frame, FRAME.size + HEAD.size)[0])
+            offset += len(frame)
         self._read[key] = begin + offset
         return found
 
@@ -135,18 +131,6 @@ def line(entries: Range, at_ns: int) -> bytes:
     return b'{"event":"stored","at":%d,"epoch":%d,"first":%d,"last":%d,"medium":"disk"}' % (
         at_ns, epoch, first, last
     )  # fmt: skip
-
-
-def _entry(content: bytes, offset: int) -> tuple[int, int, int] | None:
-    """Parse the log record at `offset`. Return (log index, epoch, end offset), or None unless it is intact."""
-    if offset + _ENTRY_BYTES > len(content):
-        return None
-    length, crc, index, epoch = _ENTRY.unpack_from(content, offset)
-    begin = offset + _FRAME_BYTES
-    end: int = begin + length
-    if length < _HEAD_BYTES or end > len(content) or zlib.crc32(content[begin:end]) != crc:
-        return None
-    return index, epoch, end
 
 
 def _of_snapshot(content: bytes) -> list[Range]:

@@ -18,6 +18,7 @@ import json
 import struct
 import zlib
 from collections.abc import Iterator, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,7 @@ from nodes.reference.core import RecoveredState
 from nodes.reference.effects import Meta
 from nodes.reference.files import CorruptDiskError, Files, opened, read_whole, rename_durably
 from nodes.reference.log import Log, Range, position
-from nodes.reference.messages import record_from_json, record_to_json
+from nodes.reference.messages import record_from_json
 from nodes.reference.settings import NodeSettings
 from nodes.reference.state import KeyValueState
 from nodes.reference.wal import Wal
@@ -203,11 +204,8 @@ class MetaFile:
         if not slots:
             raise CorruptDiskError(f"{path}: neither of its two copies is intact")
         self._seq, data, self._last = max(slots, key=lambda slot: slot[0])
-        return Meta(
-            identity=data["identity"],
-            current_epoch=data["current_epoch"],
-            record=record_from_json(data["record"]),
-        )
+        data["record"] = record_from_json(data["record"])
+        return Meta(**data)
 
     def _slot(self, number: int) -> tuple[int, dict[str, Any]] | None:
         raw = self._files.read(self._descriptor, SLOT_BYTES, number * SLOT_BYTES)
@@ -223,13 +221,7 @@ class MetaFile:
     def save(self, meta: Meta) -> None:
         """Store `meta`, and return once it is durable."""
         self._seq += 1
-        body = json.dumps(
-            {
-                "identity": meta.identity,
-                "current_epoch": meta.current_epoch,
-                "record": record_to_json(meta.record),
-            }
-        ).encode()
+        body = json.dumps(asdict(meta)).encode()
         if len(body) > SLOT_BYTES - _META_HEAD.size:
             raise ProtocolError(f"a record of {len(body)} bytes is too large to keep")
         head = _META_HEAD.pack(self._seq, len(body), zlib.crc32(body, self._seq & 0xFFFFFFFF))

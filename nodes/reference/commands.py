@@ -20,12 +20,12 @@ _CLIENT_OPTIONS = ("nodes", "node", "on", "timeout", "command")
 """The options that configure the client. All other options become fields of the request."""
 
 
-def main(argv: Sequence[str] | None = None, *, program: str = "acked system client") -> int:
+def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Return 0 on success, 1 if it certainly did not happen, or 2 if its outcome is unknown.
 
     A usage error exits with status 64.
     """
-    parser = _parser(program)
+    parser = _parser()
     options = parser.parse_args(argv)
     if not options.nodes:
         parser.error(f"no nodes given: use --nodes or set {NODES_VARIABLE}")
@@ -94,9 +94,9 @@ def _json(text: str) -> Any:
         return text
 
 
-def _parser(program: str) -> argparse.ArgumentParser:
+def _parser() -> argparse.ArgumentParser:
     parser = StrictParser(
-        prog=program,
+        prog="acked system client",
         description=(
             "Send a request to a running reference store. Values that are not JSON are treated as strings."
         ),

@@ -19,6 +19,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -210,29 +211,27 @@ def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
     untried = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     deadline = time.monotonic() + limit_s
     failed: dict[str, int] = {}
-    with selectors.DefaultSelector() as pending:
-        try:
-            while untried or pending.get_map():
-                if untried:
-                    family, _, _, _, address = untried.pop(0)
-                    if code := _start(pending, family, address):
-                        failed[str(address[0])] = code
-                        continue
-                remaining_s = deadline - time.monotonic()
-                ready = pending.select(max(0.0, min(remaining_s, _HEAD_START_S) if untried else remaining_s))
-                for key, _ in ready:
-                    sock: socket.socket = pending.unregister(key.fileobj).data[0]
-                    if not (code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
-                        sock.setblocking(True)
-                        return sock
-                    sock.close()
-                    failed[key.data[1]] = code
-                if not ready and remaining_s <= 0:
-                    break
-            silent = [key.data[1] for key in pending.get_map().values()]
-        finally:
-            for key in pending.get_map().values():
-                key.data[0].close()
+    with ExitStack() as sockets, selectors.DefaultSelector() as pending:
+        while untried or (pending.get_map() and time.monotonic() < deadline):
+            if untried:
+                family, _, _, _, address = untried.pop(0)
+                try:
+                    sock = sockets.enter_context(socket.socket(family))
+                    sock.setblocking(False)
+                    with suppress(BlockingIOError):
+                        sock.connect(address)
+                except OSError as error:
+                    failed[str(address[0])] = error.errno or errno.EHOSTUNREACH
+                    continue
+                pending.register(sock, selectors.EVENT_WRITE, (sock, address[0]))
+            remaining_s = deadline - time.monotonic()
+            for key, _ in pending.select(min(remaining_s, _HEAD_START_S) if untried else remaining_s):
+                sock, name = pending.unregister(key.fileobj).data
+                if not (code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+                    sock.setblocking(True)
+                    return socket.socket(fileno=sock.detach())  # keeps `sockets` from closing it
+                failed[name] = code
+        silent = [key.data[1] for key in pending.get_map().values()]
     if not failed:
         raise TimeoutError
     if len(failed) == 1 and not silent:
@@ -240,20 +239,6 @@ def dial(host: str, port: int, *, limit_s: float) -> socket.socket:
         raise OSError(code, os.strerror(code))
     reasons = [f"{address}: {os.strerror(code)}" for address, code in failed.items()]
     raise OSError(errno.EHOSTUNREACH, ", ".join([*reasons, *(f"{address}: no answer" for address in silent)]))
-
-
-def _start(pending: selectors.BaseSelector, family: int, address: tuple[Any, ...]) -> int:
-    """Start to connect, and return 0 or an errno."""
-    try:
-        sock = socket.socket(family, socket.SOCK_STREAM)
-    except OSError as error:  # the kernel does not support this address family
-        return error.errno or errno.EAFNOSUPPORT
-    sock.setblocking(False)
-    if (code := sock.connect_ex(address)) not in (0, errno.EINPROGRESS):
-        sock.close()
-        return code
-    pending.register(sock, selectors.EVENT_WRITE, (sock, address[0]))
-    return 0
 
 
 _file_lock = threading.Lock()

@@ -21,7 +21,6 @@ from nats.errors import Error as NatsError
 from nats.errors import NoRespondersError
 
 from harness.api import (
-    Cluster,
     Contract,
     DoesNotExist,
     Draws,
@@ -233,6 +232,7 @@ class NatsSystem(SystemWithBuild):
         self.ports = options.chosen_ports(client=4222, monitor=8222, cluster=6222)
         self.timeouts = (Timeout("the longest random election timeout", 9.0),) if count > 1 else ()
         self._connect = partial(NatsClient, port=self.ports["client"], batch_reads=options.batch_reads)
+        self._password = secrets.token_hex(16)
         self._draws = Draws(derive(config.seed, "bits"))
 
     def contract(self) -> Contract:
@@ -243,10 +243,6 @@ class NatsSystem(SystemWithBuild):
     async def settings(self, node: str) -> Sequence[ServerSetting]:
         stream = {"num_replicas": len(self.config.nodes)}
         return describe_given(self._parameters, presets=stream, defaults={"jetstream.sync_interval": "2m"})
-
-    async def setup(self, cluster: Cluster) -> None:
-        self._admin = _Admin(cluster.machines, self.ports)
-        await super().setup(cluster)
 
     async def start(self, machine: Machine) -> None:
         """Start a server. With an empty disk, it keeps its old name and fetches the stream from its peers."""
@@ -264,10 +260,10 @@ class NatsSystem(SystemWithBuild):
             "num_replicas": len(nodes),
             "allow_direct": True,
         }
-        create = partial(self._admin.request, nodes[0], f"STREAM.CREATE.{STREAM}", stream)
+        create = partial(self._request, nodes[0], f"STREAM.CREATE.{STREAM}", stream)
         await until("the stream", create, timeout_s=None)
         for node, machine in self.machines.items():
-            await until(f"the replica on {node}", partial(self._admin.stream_leader, node), timeout_s=None)
+            await until(f"the replica on {node}", partial(self._stream_leader, node), timeout_s=None)
             await machine.flush(machine.directory, file_system=True)
 
     async def status(self, node: str) -> NodeStatus:
@@ -276,7 +272,7 @@ class NatsSystem(SystemWithBuild):
         If the stream no longer exists, the leader of JetStream's metadata group counts as the primary, because it
         is then the server that answers the clients.
         """
-        report = await self._admin.monitor(node, "jsz?streams=true")
+        report = await self._monitor(node, "jsz?streams=true")
         stream = _stream_in(report)
         if not stream:
             leads = len(self.machines) == 1 or report.get("meta_cluster", {}).get("leader") == node
@@ -293,7 +289,7 @@ class NatsSystem(SystemWithBuild):
         return NodeStatus(role=Role.PRIMARY, epoch=1, applied=last, replicas=replicas)
 
     async def version(self, node: str) -> str:
-        return str((await self._admin.monitor(node, "varz"))["version"])
+        return str((await self._monitor(node, "varz"))["version"])
 
     def client(self, node: str) -> NatsClient:
         return self._connect(self.machines[node])
@@ -305,11 +301,9 @@ class NatsSystem(SystemWithBuild):
         """Ask the leader of the stream to step down in favor of `node`. `force` has no effect."""
 
         async def step_down() -> bool:
-            if await self._admin.stream_leader(node) == node:
+            if await self._stream_leader(node) == node:
                 return True
-            await self._admin.request(
-                node, f"STREAM.LEADER.STEPDOWN.{STREAM}", {"placement": {"preferred": node}}
-            )
+            await self._request(node, f"STREAM.LEADER.STEPDOWN.{STREAM}", {"placement": {"preferred": node}})
             return False
 
         await until(f"{node} to lead the stream", step_down)
@@ -324,18 +318,16 @@ class NatsSystem(SystemWithBuild):
         """Create a durable consumer, which adds an entry to the metadata log."""
         name = secrets.token_hex(4)
         consumer = {"stream_name": STREAM, "config": {"durable_name": name, "ack_policy": "explicit"}}
-        await until(
-            "a consumer", partial(self._admin.request, node, f"CONSUMER.CREATE.{STREAM}.{name}", consumer)
-        )
+        await until("a consumer", partial(self._request, node, f"CONSUMER.CREATE.{STREAM}.{name}", consumer))
         return f"confirmed the consumer {name}"
 
     async def lead_metadata(self, node: str) -> str:
         """Make `node` the leader of the Raft group that manages streams and servers."""
 
         async def step_down() -> bool:
-            if (await self._admin.metadata(node)).get("leader") == node:
+            if (await self._metadata(node)).get("leader") == node:
                 return True
-            await self._admin.request(node, "META.LEADER.STEPDOWN", {"placement": {"preferred": node}})
+            await self._request(node, "META.LEADER.STEPDOWN", {"placement": {"preferred": node}})
             return False
 
         await until(f"{node} to lead the metadata", step_down)
@@ -343,13 +335,13 @@ class NatsSystem(SystemWithBuild):
 
     async def remove_server(self, node: str, *, server: str) -> str:
         """Ask `node` to remove `server` from the cluster, as `nats server cluster peer-remove` does."""
-        before = (await self._admin.metadata(node)).get("cluster_size")
+        before = (await self._metadata(node)).get("cluster_size")
         try:
-            await self._admin.request(node, "SERVER.REMOVE", {"peer": server})
+            await self._request(node, "SERVER.REMOVE", {"peer": server})
             answer = "confirmed"
         except NodeError as error:
             answer = f"did not confirm ({error})"
-        after = (await self._admin.metadata(node)).get("cluster_size")
+        after = (await self._metadata(node)).get("cluster_size")
         return f"{answer} the removal of {server}; it counted {before} servers before, and {after} after"
 
     async def flip_bit(self, node: str, *, files: str) -> str:
@@ -374,7 +366,7 @@ class NatsSystem(SystemWithBuild):
             "listen": endpoint(machine, self.ports["client"]),
             "http": endpoint(machine, self.ports["monitor"]),
             "jetstream": {"store_dir": machine.directory},
-            "accounts": {"$SYS": {"users": [{"user": _OPERATOR, "password": self._admin.password}]}},
+            "accounts": {"$SYS": {"users": [{"user": _OPERATOR, "password": self._password}]}},
         }
         if len(self.machines) > 1:
             tree["cluster"] = {
@@ -394,23 +386,15 @@ class NatsSystem(SystemWithBuild):
             branch[name] = value
         return tree
 
+    async def _stream_leader(self, node: str) -> Any:
+        return _stream_in(await self._monitor(node, "jsz?streams=true")).get("cluster", {}).get("leader")
 
-class _Admin:
-    """Administrative access to the servers: their monitoring pages and the JetStream API. Raises NodeError."""
+    async def _metadata(self, node: str) -> Any:
+        return (await self._monitor(node, "jsz")).get("meta_cluster", {})
 
-    def __init__(self, machines: Mapping[str, Machine], ports: Mapping[str, int]) -> None:
-        self._machines = machines
-        self._ports = ports
-        self.password = secrets.token_hex(16)
-
-    async def stream_leader(self, node: str) -> Any:
-        return _stream_in(await self.monitor(node, "jsz?streams=true")).get("cluster", {}).get("leader")
-
-    async def metadata(self, node: str) -> Any:
-        return (await self.monitor(node, "jsz")).get("meta_cluster", {})
-
-    async def monitor(self, node: str, page: str) -> Any:
-        url = f"http://{endpoint(self._machines[node], self._ports['monitor'])}/{page}"
+    async def _monitor(self, node: str, page: str) -> Any:
+        """Return a monitoring page of a server. Raises NodeError."""
+        url = f"http://{endpoint(self.machines[node], self.ports['monitor'])}/{page}"
         async with (
             asking(node, aiohttp.ClientError),
             aiohttp.ClientSession() as http,
@@ -418,11 +402,11 @@ class _Admin:
         ):
             return await response.json()
 
-    async def request(self, node: str, method: str, body: object) -> dict[str, Any]:
-        """Call the JetStream API. Only the system account may manage servers."""
+    async def _request(self, node: str, method: str, body: object) -> dict[str, Any]:
+        """Call the JetStream API. Only the system account may manage servers. Raises NodeError."""
         manages = method.startswith(("META", "SERVER"))
-        user, password = (_OPERATOR, self.password) if manages else (None, None)
-        client = NatsClient(self._machines[node], port=self._ports["client"], user=user, password=password)
+        user, password = (_OPERATOR, self._password) if manages else (None, None)
+        client = NatsClient(self.machines[node], port=self.ports["client"], user=user, password=password)
         try:
             async with asking(node, NatsError, OperationFailed):
                 return await client.request(f"$JS.API.{method}", body)

@@ -55,6 +55,7 @@ STREAM = "acked"
 DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
 
 _STREAM_NOT_FOUND = 10059
+_OPERATOR = "operator"
 _BATCH = 500
 _NO_TIMEOUT_S = 3600.0
 """The driver requires a timeout. This one is long enough that the caller's timeout always expires first."""
@@ -64,22 +65,14 @@ class NatsClient:
     """A client of one server. The driver never reconnects, so no message is buffered or sent twice.
 
     A batched read during a write can deadlock NATS 2.12.1. Unless `batch_reads` is set, only reads of several
-    lists use batches. Acked sends such reads only after the workload has stopped writing.
+    lists use batches. Acked sends such reads only after the workload has stopped writing. With `password`, the
+    client logs in to the system account.
     """
 
-    def __init__(
-        self,
-        machine: Machine,
-        *,
-        port: int,
-        batch_reads: bool = False,
-        user: str | None = None,
-        password: str | None = None,
-    ) -> None:
+    def __init__(self, machine: Machine, *, port: int, batch_reads: bool = False, password: str = "") -> None:
         self._machine = machine
         self._port = port
         self._batch_reads = batch_reads
-        self._user = user
         self._password = password
         self._connection: Connection | None = None
         self._error: Exception | None = None
@@ -124,8 +117,8 @@ class NatsClient:
             try:
                 await self._connection.connect(
                     f"nats://{endpoint(self._machine, self._port)}",
-                    user=self._user,
-                    password=self._password,
+                    user=_OPERATOR if self._password else None,
+                    password=self._password or None,
                     allow_reconnect=False,
                     max_reconnect_attempts=1,
                     reconnect_time_wait=0,
@@ -187,7 +180,6 @@ def _subject(key: str) -> str:
     return f"{STREAM}.{key.encode().hex()}"
 
 
-_OPERATOR = "operator"
 _RESERVED = (
     *("server_name", "listen", "port", "http", "http_port", "jetstream", "jetstream.store_dir"),
     *("cluster", "cluster.listen", "cluster.port"),
@@ -404,9 +396,8 @@ class NatsSystem(SystemWithBuild):
 
     async def _request(self, node: str, method: str, body: object) -> dict[str, Any]:
         """Call the JetStream API. Only the system account may manage servers. Raises NodeError."""
-        manages = method.startswith(("META", "SERVER"))
-        user, password = (_OPERATOR, self._password) if manages else (None, None)
-        client = NatsClient(self.machines[node], port=self.ports["client"], user=user, password=password)
+        password = self._password if method.startswith(("META", "SERVER")) else ""
+        client = NatsClient(self.machines[node], port=self.ports["client"], password=password)
         try:
             async with asking(node, NatsError, OperationFailed):
                 return await client.request(f"$JS.API.{method}", body)

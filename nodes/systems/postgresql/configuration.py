@@ -5,6 +5,7 @@ This module also lists the risks, which are the settings and actions that can lo
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from harness.api import ConfigLine, Copy, Risk, UsageError
@@ -146,8 +147,9 @@ def commit_level(values: Mapping[str, str]) -> str:
 
 def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVERS) -> Iterator[Risk]:
     """Yield the risks that apply with or without Patroni. `failovers` are the scenarios that replace a primary."""
-    level, flushed = commit_level(values), {f"parameters.{LEVEL}": "on"}
+    level = commit_level(values)
     source = f"{_MANUAL}runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT"
+    level_risk = partial(Risk, setting=LEVEL, fix={f"parameters.{LEVEL}": "on"}, source=source)
     if not is_on(values["fsync"]):
         yield Risk(
             setting="fsync",
@@ -160,25 +162,14 @@ def commit_risks(values: Mapping[str, str], failovers: tuple[str, ...] = FAILOVE
         )
     if level == "off":
         effect = "A commit returns before any server has written it."
-        yield Risk(
-            setting=LEVEL,
-            effect=effect,
-            fault_scenarios=RESTARTS + failovers,
-            skips=tuple(Copy),
-            fix=flushed,
-            source=source,
-        )
+        yield level_risk(effect=effect, fault_scenarios=RESTARTS + failovers, skips=tuple(Copy))
     if level == "local":
         effect = "A commit does not wait for any standby, even if standbys are named."
-        yield Risk(
-            setting=LEVEL, effect=effect, fault_scenarios=failovers, replicas=True, fix=flushed, source=source
-        )
+        yield level_risk(effect=effect, fault_scenarios=failovers, replicas=True)
     if level == "remote_write":
         effect = "A standby confirms a commit before flushing it."
         scenarios = tuple(name for name in ("flush-pending", "all-lose-power") if name in failovers)
-        yield Risk(
-            setting=LEVEL, effect=effect, fault_scenarios=scenarios, replicas=True, fix=flushed, source=source
-        )
+        yield level_risk(effect=effect, fault_scenarios=scenarios, replicas=True)
     if is_on(values["data_sync_retry"]):
         yield Risk(
             setting="data_sync_retry",

@@ -119,16 +119,13 @@ def _semi_sync_risks(settings: BinlogSettings) -> Iterator[Risk]:
         effect = (
             "After this many milliseconds the primary stops waiting for replicas, without informing clients."
         )
-        fault_scenarios = (
-            (*PRIMARY_WITHOUT_REPLICAS, "flush-pending")
-            if seconds < 2
-            else PRIMARY_WITHOUT_REPLICAS
-            if seconds <= _DAY_S
-            else ()
-        )
-        log = gave_up if fault_scenarios else ""
-        risk = _risk(settings, timeout, "semi-sync", effect, *fault_scenarios, safe_value=NEVER_MS, log=log)
-        yield replace(risk, skips=(Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)) if seconds < 2 else risk
+        risk = _risk(settings, timeout, "semi-sync", effect, safe_value=NEVER_MS)
+        if seconds <= _DAY_S:
+            risk = replace(risk, fault_scenarios=PRIMARY_WITHOUT_REPLICAS, log=gave_up)
+        if seconds < 2:
+            skips = (Copy.REPLICA_MEMORY, Copy.REPLICA_DISK)
+            risk = replace(risk, fault_scenarios=(*risk.fault_scenarios, "flush-pending"), skips=skips)
+        yield risk
     if not is_on(values[name := settings.of_source("wait_no_{}")]):
         effect = "The primary stops waiting as soon as too few replicas are connected."
         yield _risk(

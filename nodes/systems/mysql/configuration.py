@@ -293,14 +293,11 @@ def _parse_persisted(file: Path, text: str) -> Iterator[ConfigLine]:
 
 def _normalize(line: ConfigLine) -> Iterator[ConfigLine]:
     prefix, _, rest = line.name.partition("_")
-    if prefix in ("skip", "disable", "enable") and rest == "log_bin":
-        yield replace(
-            line, name=rest, value=None if (prefix == "enable") == (line.value != "0") else _SKIPPED
-        )
-    elif prefix in ("skip", "disable", "enable") and (
-        rest in _DURABLE or re.match("rpl_semi_sync_|wsrep_on|log_.*_updates", rest)
-    ):
-        yield replace(line, name=rest, value=str(int((prefix == "enable") == (line.value != "0"))))
+    switches, on = prefix in ("skip", "disable", "enable"), (prefix == "enable") == (line.value != "0")
+    if switches and rest == "log_bin":
+        yield replace(line, name=rest, value=None if on else _SKIPPED)
+    elif switches and (rest in _DURABLE or re.match("rpl_semi_sync_|wsrep_on|log_.*_updates", rest)):
+        yield replace(line, name=rest, value=str(int(on)))
     elif line.name in ("plugin_load", PLUGIN_LOAD_ADD):
         if line.name != PLUGIN_LOAD_ADD:
             yield replace(line, value="")  # plugin_load resets the list of plugins

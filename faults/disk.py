@@ -200,9 +200,8 @@ class BrokenDisk(NodeFault):
             await asyncio.sleep(_POLL_S)
 
     async def _count_hits(self, world: World, name: str) -> int:
-        return (await as_capability(world.machine(name), FaultyDisk).disk_fault_counts())[
-            self.fault
-        ] - self._before[name]
+        counts = await as_capability(world.machine(name), FaultyDisk).disk_fault_counts()
+        return counts[self.fault] - self._before[name]
 
     async def _collect_evidence(self, world: World, name: str) -> Evidence:
         if not await self._count_hits(world, name):

@@ -232,11 +232,9 @@ class Clog(TriggeredFault):
         kept = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
         if not self._links:
             return ()
-        return (
-            Evidence(what=f"{plural(kept, 'packet')} queued", shown=True)
-            if kept
-            else idle("no packet was queued"),
-        )
+        if not kept:
+            return (idle("no packet was queued"),)
+        return (Evidence(what=f"{plural(kept, 'packet')} queued", shown=True),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:

@@ -48,11 +48,8 @@ class WitnessServer:
     def _answer(self, message: Message, connection: Connection) -> Message:
         if message["op"] == "status":
             record = self._witness.record
-            text = (
-                f"witness (the latest primary is {record.primary})"
-                if record
-                else "witness (no primary is recorded)"
-            )
+            note = f"the latest primary is {record.primary}" if record else "no primary is recorded"
+            text = f"witness ({note})"
             return {"state": "witness", "text": text, "record": record, "current": record is not None}
         if message["op"] != "request" or connection.source not in self._settings.sides:
             return {"refused": "this is the witness, which accepts requests only from the two file servers"}
@@ -156,12 +153,9 @@ class SideServer:
         with node.lock:
             now_s = time.monotonic()
             (state, takeover_obstacle), term = side.state(now_s), side.term(now_s)
-            copied = term is not None and term.in_sync
-            note = (
-                ("" if copied else "its peer is unreachable or resynchronizing")
-                if term
-                else takeover_obstacle
-            )
+            note = takeover_obstacle
+            if term:
+                note = "" if term.in_sync else "its peer is unreachable or resynchronizing"
             return {
                 "state": state,
                 "text": f"{state} ({note})" if note else state,

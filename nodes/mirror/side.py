@@ -212,11 +212,8 @@ class Side:
         elif granted and not request.leads and self._may_lead(request.expected, now_s):
             self._term = PrimaryTerm(self._rules, record.generation, asked_s=asked_s)
             mark = max(self.desired.mark, record.generation * _MARKS_PER_GENERATION if self.forced else 0)
-            self.desired, self.forced, self._alone = (
-                self.desired._replace(acted=record, mark=mark),
-                False,
-                None,
-            )
+            self.desired = self.desired._replace(acted=record, mark=mark)
+            self.forced, self._alone = False, None
         elif self.refusal():  # The reply revealed a reason to refuse a pending `force`.
             self.forced = False
 
@@ -260,11 +257,8 @@ class Side:
 
     def flush_failed(self) -> None:
         """Abandon the current role, because the page cache may now contain data that is not on disk."""
-        self.desired, self.stream, self.forced = (
-            self.desired._replace(copy=CopyState.INCONSISTENT),
-            None,
-            False,
-        )
+        self.desired = self.desired._replace(copy=CopyState.INCONSISTENT)
+        self.stream, self.forced = None, False
         if self._term:
             self._term.end()
 

@@ -134,11 +134,9 @@ def _keys(draws: Draws, wanted: SetupConstraints) -> dict[str, Any]:
 
 def _nodes(draws: Draws, wanted: SetupConstraints) -> int:
     least = {Mode.QUORUM: 3, Mode.HYBRID: 3}.get(wanted.mode, 2)
-    return (
-        5
-        if _biased_chance(draws, wanted, 0.08, Effect.NETWORK_CUT)
-        else max(least, draws.choice((3, 3, 3, 3, 2, 4)))
-    )
+    if _biased_chance(draws, wanted, 0.08, Effect.NETWORK_CUT):
+        return 5
+    return max(least, draws.choice((3, 3, 3, 3, 2, 4)))
 
 
 def _settings(draws: Draws, nodes: int, wanted: SetupConstraints) -> dict[str, Any]:

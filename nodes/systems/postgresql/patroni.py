@@ -102,13 +102,13 @@ class PatroniSystem(SqlSystem[PostgresNode]):
             why = "makes commits wait for a standby, but the cluster has none. Add --nodes 2"
             raise SettingError("config", f"{self._own[name][1]}: {name} {why}")
         managed = self._dynamic["synchronous_node_count"] if self._chooses else 0
+        if files:
+            managed = min(managed, len(config.nodes) - 1)  # Patroni caps the count in the same way
         self._settings = PostgresSettings(
             patroni_configuration.for_postgresql(config, chooses=self._chooses),
             options,
             Failover.AUTOMATIC,
-            min(managed, len(config.nodes) - 1)
-            if files
-            else managed,  # Patroni caps the count in the same way
+            managed,
             patroni_configuration.DIALECT,
             api=8008,
             etcd_client=2379,

@@ -156,11 +156,8 @@ class RedisSystem(SystemWithBuild, ConfigurableSystem):
                 return replace(status, joining=joining, note="not connected to its primary")
             return replace(status, applied=int(info["slave_repl_offset"]))
         if node != primary:
-            role, epoch = (
-                (Role.PRIMARY, self._primary_epochs[node])
-                if node in self._primary_epochs
-                else (Role.UNKNOWN, epoch)
-            )
+            role = Role.PRIMARY if node in self._primary_epochs else Role.UNKNOWN
+            epoch = self._primary_epochs.get(node, epoch)
             return replace(status, role=role, epoch=epoch, note=f"does not follow {primary} yet")
         self._primary_epochs[node] = epoch
         replicas = {}

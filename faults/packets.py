@@ -38,9 +38,8 @@ from harness.text import plural
 _MS = 1_000_000
 _PROBES = 5
 
-_DEFAULT = PacketFaults(
-    delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05
-)  # resembles a poor long-distance link
+# These values resemble a poor long-distance link.
+_DEFAULT = PacketFaults(delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05)
 
 
 def links_of(world: World, targets: tuple[str, ...], *, clients: bool) -> tuple[Link, ...]:

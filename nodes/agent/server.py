@@ -70,9 +70,8 @@ class AgentServer:
             while True:
                 await asyncio.sleep(LEASE_S / 4)
                 await self._service.firewall.renew()
-        except (
-            AckedError
-        ) as error:  # without renewal, the firewall rules expire and partitions heal unnoticed
+        except AckedError as error:
+            # Without renewal, the firewall rules expire and partitions heal unnoticed.
             self._shut_down(str(error))
 
     async def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -183,9 +182,8 @@ def serve(code: str, directory: Path) -> None:
         os._exit(0)
     with suppress(ChildProcessError):
         os.waitpid(agent, 0)
-    with suppress(
-        ProcessLookupError
-    ):  # kill the agent's children, which could otherwise keep changing the host
+    # Kill the agent's children, which could otherwise keep changing the host.
+    with suppress(ProcessLookupError):
         os.killpg(agent, signal.SIGKILL)
     heal(directory)
     watchdog.kill()

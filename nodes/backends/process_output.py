@@ -166,9 +166,8 @@ def find_exit_reason(lines: Sequence[str]) -> str:
     unindented = [line for line in reversed(lines) if not line.startswith(" ")]
     found = (line for pattern in _REASONS for line in unindented if pattern.search(line))
     reason = next(found, lines[-1] if lines else "")
-    if re.match(
-        r"thread .*:$|terminate called after ", reason
-    ):  # Rust and C++ give the message on the next line
+    # Rust and C++ give the message on the next line.
+    if re.match(r"thread .*:$|terminate called after ", reason):
         return " ".join(line.strip() for line in lines[lines.index(reason) :][:2])
     return reason
 

@@ -268,9 +268,8 @@ class SnapshotWriter:
 
     def abandon(self) -> None:
         """Remove the partial file."""
-        with contextlib.suppress(
-            OSError
-        ):  # `close` can report a failed write, but the file is being discarded
+        # `close` can report a failed write, but the file is being discarded.
+        with contextlib.suppress(OSError):
             self._files.close(self._descriptor)
         with contextlib.suppress(FileNotFoundError):
             self._files.unlink(self._temporary)

@@ -293,9 +293,8 @@ class SimulatedKernel:
         """Kill all processes and return their ids. With `silently`, their peers are not notified."""
         victims, self.running = self.running, {}
         for process in victims.values():
-            self._net.died(
-                process, silently=silently
-            )  # close sockets first, so that cleanup code cannot send
+            # Close sockets first, so that cleanup code cannot send.
+            self._net.died(process, silently=silently)
             process.exited(KILLED)
         return tuple(victims)
 

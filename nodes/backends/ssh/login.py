@@ -107,9 +107,8 @@ class Login:
         if jump_hosts := dict(settings).get("proxyjump"):
             earlier, _, last = jump_hosts.rpartition(",")
             url = urlsplit(f"//{last}")
-            name = (
-                last.rpartition("@")[2].removesuffix(f":{url.port}").strip("[]")
-            )  # url.hostname is lowercase
+            # `url.hostname` would convert the name to lowercase.
+            name = last.rpartition("@")[2].removesuffix(f":{url.port}").strip("[]")
             gateway = self._hop(name, {"-l": url.username, "-p": url.port, "-J": earlier}, jumps + 1)
         # paramiko expands `~` and tokens such as `%h`, which `ssh -G` prints unchanged.
         text = "\n".join(f"{keyword} {value}" for keyword, value in settings if keyword in _KEYWORDS)

@@ -85,9 +85,8 @@ class PostgresSettings(SqlSettings):
         values = self.parameters.values
         self.standbys = StandbyNames(values[NAMES], config.nodes)
         level = commit_level(values)
-        if (
-            level not in _LEVELS and not config.configuration
-        ):  # the server rejects a bad value in a user's file
+        # The server rejects a bad value in a user's file.
+        if level not in _LEVELS and not config.configuration:
             raise SettingError("parameters", f"{LEVEL} cannot be {level!r}", _LEVELS)
         k = 0 if level in ("off", "local") or values[SENDERS] == "0" else managed or self.standbys.count
         meant = Mode.ASYNC if not k else Mode.SEMI_SYNC_MEMORY if level == "remote_write" else Mode.SEMI_SYNC

@@ -155,22 +155,19 @@ class Kvm(NamedTuple):
 def probe() -> Kvm:
     """Test whether KVM is usable, which takes 1 to 3 s. Raises MissingError if QEMU is not installed."""
     if not os.access(DEVICE, os.R_OK | os.W_OK):
-        return verdict(accessible=False)
+        problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
+        return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
     qemu = find(QEMU)
     with Scratch() as directory:
         image = directory / "guest"
         image.write_bytes(boot_sector(rounds=_ROUNDS, exits=_EXITS))
         emulated = _run(qemu, image, "tcg", limit_s=_EMULATION_LIMIT_S)
         limit_s = max(_LEAST_LIMIT_S, emulated.seconds)
-        return verdict(accessible=True, emulated=emulated, native=_run(qemu, image, "kvm", limit_s=limit_s))
+        return verdict(emulated=emulated, native=_run(qemu, image, "kvm", limit_s=limit_s))
 
 
-def verdict(*, accessible: bool, emulated: GuestRun | None = None, native: GuestRun | None = None) -> Kvm:
-    """Decide whether KVM is usable. If /dev/kvm is `accessible`, both `emulated` and `native` are required."""
-    if not accessible:
-        problem = "cannot be opened by this user" if DEVICE.exists() else "does not exist"
-        return Kvm(False, f"{DEVICE} {problem}: processors are emulated")
-    assert emulated is not None and native is not None, "both results are required"
+def verdict(*, emulated: GuestRun, native: GuestRun) -> Kvm:
+    """Decide whether KVM is usable, given the runs of the test guest without and with it."""
     if native.error:
         return Kvm(False, f"{DEVICE} can be opened, but {native.error}: processors are emulated")
     if not emulated.error and native.seconds > max(_LEAST_LIMIT_S, emulated.seconds):

@@ -4,41 +4,40 @@ import struct
 
 import pytest
 
-from nodes.backends.vagrant.backend import GuestRun, boot_sector, verdict
+from nodes.backends.vagrant.backend import GuestRun, boot_sector, probe, verdict
 
 
 def test_a_kvm_that_is_quicker_than_emulation_is_used() -> None:
-    found = verdict(accessible=True, emulated=GuestRun(1.1), native=GuestRun(0.3))
+    found = verdict(emulated=GuestRun(1.1), native=GuestRun(0.3))
     assert found.usable
     assert "is usable" in found.why
 
 
 @pytest.mark.parametrize("accelerated", [GuestRun(2.0, "a guest did not end within 2.0 s"), GuestRun(5.0)])
 def test_a_kvm_that_is_slower_than_emulation_is_not_used(accelerated: GuestRun) -> None:
-    found = verdict(accessible=True, emulated=GuestRun(1.1), native=accelerated)
+    found = verdict(emulated=GuestRun(1.1), native=accelerated)
     assert not found.usable
     assert "emulated" in found.why
 
 
 def test_a_kvm_that_cannot_start_a_guest_is_not_used() -> None:
-    found = verdict(
-        accessible=True, emulated=GuestRun(1.1), native=GuestRun(0.1, "QEMU failed (no such CPU)")
-    )
+    found = verdict(emulated=GuestRun(1.1), native=GuestRun(0.1, "QEMU failed (no such CPU)"))
     assert not found.usable
     assert "no such CPU" in found.why
 
 
 def test_on_a_busy_host_kvm_is_measured_relative_to_emulation() -> None:
-    assert verdict(accessible=True, emulated=GuestRun(30.0), native=GuestRun(9.0)).usable
-    assert not verdict(accessible=True, emulated=GuestRun(9.0), native=GuestRun(30.0)).usable
+    assert verdict(emulated=GuestRun(30.0), native=GuestRun(9.0)).usable
+    assert not verdict(emulated=GuestRun(9.0), native=GuestRun(30.0)).usable
 
 
 def test_a_kvm_is_used_where_emulation_fails() -> None:
-    assert verdict(accessible=True, emulated=GuestRun(0.1, "QEMU failed"), native=GuestRun(0.3)).usable
+    assert verdict(emulated=GuestRun(0.1, "QEMU failed"), native=GuestRun(0.3)).usable
 
 
-def test_without_the_device_processors_are_emulated() -> None:
-    found = verdict(accessible=False)
+def test_without_the_device_processors_are_emulated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.access", lambda *_: False)
+    found = probe.__wrapped__()
     assert not found.usable
     assert "/dev/kvm" in found.why
 

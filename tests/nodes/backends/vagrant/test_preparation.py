@@ -31,7 +31,9 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setattr(backend, "search_path", lambda: str(directory))
-    monkeypatch.setattr(backend, "probe", lambda: backend.verdict(accessible=False))
+    monkeypatch.setattr(
+        backend, "probe", lambda: backend.Kvm(False, "/dev/kvm does not exist: processors are emulated")
+    )
     return directory
 
 

@@ -157,13 +157,10 @@ class SimulatedDisk:
         if faults.lying:
             faults.effect_counts[DiskFault.LYING_FLUSH] += 1
             return
-        path = file.durable_path
-        if self.watcher and path is not None:
-            ranges = file.ranges(count)
-            file.flush(count)
-            self.watcher(path, ranges)
-        else:
-            file.flush(count)
+        ranges = file.ranges(count)
+        file.flush(count)
+        if self.watcher and file.durable_path is not None:
+            self.watcher(file.durable_path, ranges)
 
     def flush_names(self) -> None:
         """Make all directory changes durable, unless a fault prevents that."""

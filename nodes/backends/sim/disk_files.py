@@ -69,10 +69,9 @@ class File:
 
     def flush(self, count: int) -> None:
         """Make the first `count` unflushed changes durable."""
-        durable, unflushed = self.durable, self.unflushed
-        for offset, data, _ in unflushed if count == len(unflushed) else unflushed[:count]:
-            _apply(durable, offset, data)
-        self.durable_size = unflushed[count - 1][2]
+        for offset, data, _ in self.unflushed[:count]:
+            _apply(self.durable, offset, data)
+        self.durable_size = self.unflushed[count - 1][2]
         self.drop(count)
 
     def drop(self, count: int) -> None:
@@ -158,16 +157,12 @@ def _apply(content: bytearray, offset: int, data: bytes | None) -> None:
     elif data:
         if offset > len(content):
             content.extend(bytes(offset - len(content)))
-        if offset == len(content):
-            content += data
-        else:
-            content[offset : offset + len(data)] = data
+        content[offset : offset + len(data)] = data
 
 
 def _cut_out(content: bytearray, size: int, start: int, end: int) -> bytes:
     end = min(end, size)
-    found = bytes(content[start:end])
-    return found + bytes(end - start - len(found)) if len(found) < end - start else found
+    return bytes(content[start:end]).ljust(end - start, b"\0")
 
 
 def _sector(content: bytearray, start: int) -> bytes:

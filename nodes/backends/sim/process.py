@@ -208,8 +208,7 @@ class SimulatedProcess(Owner):
         if self.dead:
             raise ProcessExited
         if call == "write":
-            if self.kernel.breakpoints:
-                self.reach(Point.WRITE)
+            self.reach(Point.WRITE)
         elif call.startswith("sync"):
             if not self._in_background:
                 # The simulator cannot make a synchronous flush wait, so it ends any `flush-stall` fault early.
@@ -219,8 +218,7 @@ class SimulatedProcess(Owner):
             self.reach(Point.FLUSH)
 
     def about_to_send(self, *, to_client: bool) -> None:
-        if self.kernel.breakpoints or self.dead:
-            self.reach(Point.REPLY if to_client else Point.SEND)
+        self.reach(Point.REPLY if to_client else Point.SEND)
 
     def suspend(self, then: Callable[[], None]) -> None:
         """Keep the process busy for just over SUSPENDED_NS, and make `then` its next callback."""
@@ -380,8 +378,6 @@ class MachineClock:
 
     def true_ns(self, delay_ns: int) -> int:
         """Return how much true time must pass for this clock to advance by at least `delay_ns`."""
-        if not self._drift_ppm:
-            return delay_ns
         return -(-delay_ns * MILLION // (MILLION + self._drift_ppm))
 
     def set_drift(self, ppm: int, true_ns: int) -> None:

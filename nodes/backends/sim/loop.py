@@ -343,18 +343,12 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     ) -> None:
         self._handler = handler
 
-    def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """End the simulation, because an uncaught exception indicates a bug."""
-        error = context.get("exception")
-        if isinstance(error, ProcessExited):
-            return
-        raise HarnessError(f"{context.get('message')}: {error!r}") from error
-
     def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Call the handler. Without one, end the simulation, because an uncaught exception indicates a bug."""
         if self._handler is not None:
             self._handler(self, context)
-        else:
-            self.default_exception_handler(context)
+        elif not isinstance(error := context.get("exception"), ProcessExited):
+            raise HarnessError(f"{context.get('message')}: {error!r}") from error
 
     async def create_connection(  # type: ignore[override]
         self, protocol_factory: Callable[[], asyncio.BaseProtocol], host: str, port: int

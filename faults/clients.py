@@ -5,7 +5,6 @@ from collections.abc import Collection
 
 from faults.base import Downtime
 from harness.api import (
-    Capability,
     Effect,
     Evidence,
     Failover,
@@ -33,7 +32,7 @@ class PinClients(Fault):
     When the fault is healed, the operator stops the old primary and lets it rejoin.
     """
 
-    needs: tuple[Capability, ...] = (Killable,)
+    needs = (Killable,)
     _system: System | None = None
     _pins: tuple[Pin, ...] = ()
 

@@ -7,16 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from faults.base import NodeFault, as_capability
-from harness.api import (
-    Capability,
-    Clocks,
-    Draws,
-    Effect,
-    Evidence,
-    Options,
-    SettingError,
-    World,
-)
+from harness.api import Clocks, Draws, Effect, Evidence, Options, SettingError, World
 from harness.api.planning import ONE, Column, FuzzSpec, InjectionSpec, Variant, variants_for
 
 _MEASURE_S = 0.2
@@ -42,7 +33,7 @@ class _DriftOptions(Options, frozen=True):
 class ClockDrift(NodeFault):
     """Makes all clocks of the targets run too fast or too slow, including monotonic clocks and timers."""
 
-    needs: tuple[Capability, ...] = (Clocks,)
+    needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
@@ -91,7 +82,7 @@ class _JumpOptions(Options, frozen=True):
 class ClockJump(NodeFault):
     """Sets the wall clocks of the targets forward or back. Healing reverses the jump."""
 
-    needs: tuple[Capability, ...] = (Clocks,)
+    needs = (Clocks,)
     effects = (Effect.CLOCK_CHANGED,)
     in_fuzzing = FuzzSpec(injection=_draw_jump)
     in_matrix = Column(

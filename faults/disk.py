@@ -12,7 +12,6 @@ from msgspec import Meta
 
 from faults.base import NodeFault, T, as_capability, ensure_running, is_off
 from harness.api import (
-    Capability,
     CountsDiskUse,
     DiskFault,
     DiskProbe,
@@ -44,7 +43,7 @@ class DiskLoss(NodeFault):
     Healing does not restore the data. The system must copy it from the other nodes.
     """
 
-    needs: tuple[Capability, ...] = (WipeableDisk,)
+    needs = (WipeableDisk,)
     effects = (Effect.KILLED, Effect.DISK_LOST)
     in_fuzzing = FuzzSpec()
     in_matrix = Column()
@@ -97,7 +96,7 @@ class BitRot(NodeFault):
     Healing does not repair the data, but it replaces the disk with a blank one if the server refuses to start.
     """
 
-    needs: tuple[Capability, ...] = (RottingDisk,)
+    needs = (RottingDisk,)
     in_fuzzing = FuzzSpec(injection=_draw_rot, covered=False, extra=0.12)
     in_matrix = Column()
 
@@ -142,7 +141,7 @@ class BrokenDisk(NodeFault):
     `_shown_by` to a function that takes a disk probe and returns whether the fault is active.
     """
 
-    needs: tuple[Capability, ...] = (FaultyDisk,)
+    needs = (FaultyDisk,)
     fault: DiskFault
     effects: tuple[Effect, ...]
     in_matrix = Column()

@@ -19,7 +19,6 @@ from faults import probes
 from faults.base import StepOptions, TriggeredFault, as_capability
 from harness.api import (
     CLIENTS,
-    Capability,
     Draws,
     Effect,
     Evidence,
@@ -190,7 +189,7 @@ class _Options(StepOptions, frozen=True):
 class Partition(TriggeredFault):
     """Partitions the network, so that some nodes or clients cannot reach each other."""
 
-    needs: tuple[Capability, ...] = (Switch,)
+    needs = (Switch,)
     effects = (Effect.NETWORK_CUT,)
     internal_options = (*Fault.internal_options, "brief")
     in_fuzzing = FuzzSpec(

@@ -18,7 +18,6 @@ from msgspec import Meta
 from faults.base import all_evidence
 from harness import masking
 from harness.api import (
-    Capability,
     Draws,
     Effect,
     Evidence,
@@ -59,7 +58,7 @@ class _PromoteOptions(Options, frozen=True):
 class Promote(Fault):
     """Makes the target the primary, as an operator would. Healing does not undo the promotion."""
 
-    needs: tuple[Capability, ...] = (System.promote,)
+    needs = (System.promote,)
     in_fuzzing = FuzzSpec(injection=_draw_injection, operated=True, own_target=True)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -107,7 +106,7 @@ class Switchover(Fault):
     Unlike a promotion, a switchover must not lose writes, unless the system's declared guarantees permit that.
     """
 
-    needs: tuple[Capability, ...] = (System.switch_over,)
+    needs = (System.switch_over,)
     effects: tuple[Effect, ...] = (Effect.SWITCHED_OVER,)
     in_fuzzing = FuzzSpec(injection=_draw_successor, own_target=True, extra=0.25)
 
@@ -254,7 +253,7 @@ class FailoverCommand(Fault):
     code. Healing kills the command if it is still running, but does not undo the failover.
     """
 
-    needs: tuple[Capability, ...] = (System.identity,)
+    needs = (System.identity,)
     effects = (Effect.FAILED_OVER,)
 
     def __init__(self, options: Mapping[str, Any]) -> None:

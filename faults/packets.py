@@ -15,7 +15,6 @@ from faults import probes
 from faults.base import StepOptions, TriggeredFault, as_capability
 from harness.api import (
     CLIENTS,
-    Capability,
     Cloggable,
     Draws,
     Effect,
@@ -96,7 +95,7 @@ class Flaky(Fault):
     packet counters provide evidence of the other effects.
     """
 
-    needs: tuple[Capability, ...] = (TrafficShaper,)
+    needs = (TrafficShaper,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
@@ -200,7 +199,7 @@ class _ClogOptions(StepOptions, frozen=True):
 class Clog(TriggeredFault):
     """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed."""
 
-    needs: tuple[Capability, ...] = (Cloggable,)
+    needs = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_clog, triggered=True)
 
@@ -265,7 +264,7 @@ def _draw_reset(draws: Draws, nodes: int) -> InjectionSpec:
 class Reset(Fault):
     """Resets all connections of the targets at once, like a firewall that has dropped its connection table."""
 
-    needs: tuple[Capability, ...] = (ResetsConnections,)
+    needs = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_reset)
 

@@ -7,6 +7,7 @@ fix that turns this directive on must therefore make the running server write th
 import re
 import shlex
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from harness.api import ConfigLine, Copy, Fix, Procedure, Risk, UsageError
@@ -168,29 +169,23 @@ def is_parameter(name: str) -> bool:
 def risks(values: Mapping[str, str], *, waits: bool, sentinel: bool) -> Iterator[Risk]:
     """Yield the ways in which a configuration can lose writes. `waits` is true if clients check WAIT's result."""
     flushed = {"parameters.appendonly": "yes", "parameters.appendfsync": "always"}
-    persistence = f"{_MANUAL}persistence/"
+    unflushed = partial(Risk, skips=(Copy.PRIMARY_DISK,), routine=True, source=f"{_MANUAL}persistence/")
     if not is_on(values["appendonly"]):
-        yield Risk(
+        yield unflushed(
             setting="appendonly",
             effect="A server restarts from its last snapshot, or empty, so all later writes are lost.",
             # A clean shutdown writes a snapshot only if `save` is set.
             fault_scenarios=RESTARTS if values["save"] else (*RESTARTS, "rolling-restart"),
-            skips=(Copy.PRIMARY_DISK,),
             log="DB loaded from disk",
-            routine=True,
             fix=flushed,
-            source=persistence,
         )
     elif values["appendfsync"].lower() != "always":
-        yield Risk(
+        yield unflushed(
             setting="appendfsync",
             effect="The server acknowledges a write before flushing it.",
             fault_scenarios=RESTARTS,
-            skips=(Copy.PRIMARY_DISK,),
             log="(short read while loading|Fail to fsync|writing to) the AOF",
-            routine=True,
             fix={"parameters.appendfsync": "always"},
-            source=persistence,
         )
     effect = "The primary acknowledges writes before replicating them, even with min-replicas-to-write."
     fault_scenarios: tuple[str, ...] = FAILOVERS

@@ -11,15 +11,17 @@ import hashlib
 import importlib
 import importlib.util
 import io
-import marshal
+import py_compile
 import sys
 import zipfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from importlib.machinery import SOURCE_SUFFIXES, FileFinder, ModuleSpec, SourceFileLoader
 from importlib.util import module_from_spec
 from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
+
+from harness.files import Scratch
 
 STORE = "nodes.reference"
 OWN_CODE = str(Path(__file__).parents[1])
@@ -68,23 +70,45 @@ def pack(root: Path, wanted: Iterable[str], more: Mapping[str, bytes] | None = N
 
     `wanted` lists files and directories relative to `root`. `more` maps additional file names to their content.
     """
-    paths = (root / name for name in wanted)
-    files = (file for path in paths for file in (path.glob("*.py") if path.is_dir() else [path]))
-    sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(files)}
+    sources = {str(path.relative_to(root)): path.read_bytes() for path in sorted(_files(root, wanted))}
     sources.update(more or {})
     digest = hashlib.sha256(importlib.util.MAGIC_NUMBER)
     buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w") as archive:
+    with Scratch() as directory, zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, content in sources.items():
             digest.update(b"%d %s %d " % (len(name), name.encode(), len(content)) + content)
-            # A `ZipInfo` has a fixed date, so the same sources always produce the same zip file.
-            archive.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED)
-            cached = importlib.util.cache_from_source(name)
-            archive.writestr(zipfile.ZipInfo(cached), _compile(name, content), zipfile.ZIP_DEFLATED)
+            archive.writestr(_entry(name), content)
+            archive.writestr(
+                _entry(importlib.util.cache_from_source(name)), _compiled(directory, name, content)
+            )
     return Package(digest.hexdigest()[:16], buffer.getvalue())
 
 
-def _compile(name: str, source: bytes) -> bytes:
-    """Return the content of an unchecked hash-based .pyc file (PEP 552)."""
-    header = importlib.util.MAGIC_NUMBER + (1).to_bytes(4, "little") + importlib.util.source_hash(source)
-    return header + marshal.dumps(compile(source, name, "exec", dont_inherit=True))
+def _compiled(directory: Path, name: str, source: bytes) -> bytes:
+    file, kept = directory / "source.py", directory / "kept.pyc"
+    file.write_bytes(source)
+    py_compile.compile(
+        str(file),
+        cfile=str(kept),
+        dfile=name,
+        doraise=True,
+        invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH,
+    )
+    return kept.read_bytes()
+
+
+def _entry(name: str) -> zipfile.ZipInfo:
+    # The date is fixed so that the same sources always produce the same zip file.
+    entry = zipfile.ZipInfo(name, date_time=(1980, 1, 1, 0, 0, 0))
+    entry.compress_type = zipfile.ZIP_DEFLATED
+    entry.external_attr = 0o644 << 16
+    return entry
+
+
+def _files(root: Path, wanted: Iterable[str]) -> Iterator[Path]:
+    for name in wanted:
+        path = root / name
+        if path.is_dir():
+            yield from path.glob("*.py")
+        else:
+            yield path

@@ -155,7 +155,8 @@ def _all_lose_power(timing: ScenarioTiming) -> Iterator[FaultStep]:
         for_s=BRIEF_S,
         during=TOOK_EFFECT,
         # A power cut tests only the last writes, because any later flush also makes earlier writes durable.
-        repeat=Repeat(times=4, within_s=8, pause_s=BRIEF_S),
+        # A deployment gets one cut, because a second can leave it unable to start, which would hide the loss.
+        repeat=None if timing.failover_timeout_s else Repeat(times=4, within_s=8, pause_s=BRIEF_S),
     )
 
 

@@ -7,7 +7,7 @@ from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
 from harness.history.record.summary import FirstAttempt, RunSummary, summarize
-from harness.report import confidence
+from harness.report import confidence, overview
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -135,6 +135,8 @@ def losses(result: RunResult | RunSummary) -> str:
         text += f" of {result.looked_for} that were checked"
     if not result.lost:
         return text
+    if _only_unexpected(result):
+        return f"{text} (none expected)"
     permitted, forbidden = result.permitted or 0, result.forbidden or 0
     unproved = result.lost - permitted - forbidden
     more = f", {unproved} inconclusive" if unproved else ""
@@ -145,11 +147,19 @@ def loss(run: RunSummary) -> str:
     """Summarize a run's losses, for example as "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
     if not run.lost:
         return "nothing lost" if run.lost == 0 else f"losses {NOT_CHECKED}"
+    if _only_unexpected(run):
+        return f"{run.lost:,} lost, none expected"
     if run.permitted == run.lost:
         return f"{run.lost:,} lost, permitted"
     if run.forbidden == run.lost:
         return f"{run.lost:,} lost, forbidden"
     return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "inconclusive")
+
+
+def _only_unexpected(run: RunResult | RunSummary) -> bool:
+    """Return whether the losses fail the run only because its scenario expects no loss, as with `--config`."""
+    failed = {(cause.checker, cause.clause) for cause in run.causes if cause.verdict is Verdict.FAILED}
+    return not run.forbidden and (overview.EXPECTATIONS, "loss") in failed
 
 
 def stop(run: RunSummary) -> str:
@@ -184,7 +194,7 @@ def statistics(run: RunSummary) -> Iterator[str]:
     """Yield the `STATISTICS` of a run, for a table."""
     permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
     yield f"{run.acknowledged:,}"
-    yield f"{run.lost} lost, permitted" if permitted else losses(run)
+    yield loss(run) if permitted else losses(run)
     yield from (str(run.failovers), seconds(run.rto))
     yield from map(milliseconds, (run.latency.p50, run.latency.p99))
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.cli.display import Display, LiveView
 from harness.cli.progress import BatchProgress
-from harness.history.record.result import FaultTally
+from harness.history.record.result import FaultTally, RootCause
 from harness.verdict import Verdict
 from tests.support.fakes.batch import entry, planned, record
 
@@ -113,3 +113,10 @@ def test_a_terminal_shows_lines_tables_and_the_status_literally(monkeypatch: pyt
         display.follow(lambda: LiveView(screen=[f"status {nasty}"]))
     for place in ("line", "test case", "status"):
         assert f"{place} [bold]not markup[/bold] [/] {{x}}\\x1b[2J" in screen.getvalue()
+
+
+def test_a_loss_that_fails_the_run_is_not_called_permitted(capsys: pytest.CaptureFixture[str]) -> None:
+    cause = RootCause(verdict=Verdict.FAILED, checker="expectations", clause="loss", key="", title="")
+    for clause, losses in (("loss", "none expected"), ("failover", "38 permitted, 0 forbidden")):
+        end(progress(1), Verdict.FAILED, lost=38, permitted=38, causes=(replace(cause, clause=clause),))
+        assert f"failed, 812 acknowledged, 38 lost ({losses})" in capsys.readouterr().err

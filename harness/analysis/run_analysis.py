@@ -82,6 +82,7 @@ def unchecked_result(scenario: Scenario, state: RunState, verdict: Verdict) -> R
         seed=scenario.seed,
         guarantee=scenario.guarantee,
         backend=scenario.backend,
+        nodes=scenario.nodes,
         faults=preconditions.tally(scenario.faults if state.skipped else (), ()),
         skipped=state.skipped,
         applies=not scenario.does_not_apply,

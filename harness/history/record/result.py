@@ -184,6 +184,7 @@ class RunResult(Struct, frozen=True, kw_only=True):
     guarantee: Guarantee | None = None
     """What the scenario demands beyond the guarantees of the replication mode."""
     backend: str = ""
+    nodes: int | None = None
     clients_s: float = 0.0
     """How long the clients ran. In a simulation, this is virtual time."""
     faults: FaultTally = FaultTally()

@@ -84,6 +84,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     title: str = ""
     """For a run in a batch: a title that is the same on all backends."""
     backend: str = ""
+    nodes: int | None = None
     mode: str
     system: str = ""
     version: str = ""

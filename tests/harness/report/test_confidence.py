@@ -103,3 +103,8 @@ def test_a_verification_keeps_modes_systems_and_cases_apart():
     assert found["async"].tally == "2 of 48,211 writes lost over 37 failovers"
     assert confidence.by_mode([test_case, replace(case, verdict=Verdict.FAILED)])["sync"].sentence is None
     assert list(confidence.by_mode([run(system="a"), run(system="b")])) == ["sync (a)", "sync (b)"]
+
+
+def test_the_estimate_for_a_single_node_does_not_mention_failovers():
+    estimate = confidence.from_runs([run(nodes=1, failovers=0)])
+    assert (estimate.tally, estimate.weaknesses) == ("0 of 48,211 writes lost", ())

@@ -50,8 +50,6 @@ class Timeline(Struct, frozen=True, kw_only=True):
     """The operation names by which the reader can filter."""
     outcomes: Mapping[str, tuple[str, int]]
     """The label and the number of operations for each outcome in `LAYERS`."""
-    forbidden_loss: bool
-    """Whether any lost write is a violation."""
     operations: int
     singles: int
     """The number of operations that the page describes individually."""
@@ -129,7 +127,8 @@ def _timeline(
     causes: Sequence[RootCause],
     facts: NodeFacts,
 ) -> Timeline:
-    plotted = PlottedOperations.of(history, _rows(history, (cause.lost for cause in causes)))
+    violations = _rows(history, (cause.lost for cause in causes if cause.verdict is Verdict.FAILED))
+    plotted = PlottedOperations.of(history, _rows(history, (cause.lost for cause in causes)), violations)
     of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}
     explanation = _explanation(history, causes)
     rows = [*explanation, *of_nodes.values(), *lanes.of_faults(injections, axis.end_ns)]
@@ -175,7 +174,6 @@ def _timeline(
         lagging=lags.nodes if lags else (),
         names=plotted.names,
         outcomes={layer: (name, total) for (layer, name), total in zip(LAYERS.items(), totals, strict=True)},
-        forbidden_loss=any(cause.lost and cause.verdict is Verdict.FAILED for cause in causes),
         operations=len(history),
         singles=len(singles),
         details=base64.b64encode(zlib.compress(msgspec.json.encode(details))).decode(),

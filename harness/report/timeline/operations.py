@@ -21,10 +21,16 @@ from harness.text import quoted
 
 Ints = NDArray[np.int64]
 
-LAYERS = {"ok": "acknowledged", "lost": "acknowledged and lost", "info": "unknown", "fail": "failed"}
+LAYERS = {
+    "ok": "acknowledged",
+    "lost": "acknowledged and lost",
+    "violation": "acknowledged and lost (violation)",
+    "info": "unknown",
+    "fail": "failed",
+}
 """The label of each outcome, in the order in which the throughput chart stacks the outcomes."""
 
-KEPT, LOST, UNKNOWN, FAILED = range(len(LAYERS))
+KEPT, LOST, VIOLATION, UNKNOWN, FAILED = range(len(LAYERS))
 
 _LAYER_OF = {Outcome.OK: KEPT, Outcome.INFO: UNKNOWN, Outcome.FAIL: FAILED}
 
@@ -37,7 +43,7 @@ MOST_NAMES = 12
 LEVELS_A_DECADE = 40
 """The number of latency buckets (levels) per power of ten. The rounding error is at most 3%."""
 
-_LEVEL_BITS, _SERIES_BITS = 10, 6
+_LEVEL_BITS, _SERIES_BITS = 10, 7
 
 
 class PlottedOperations(Struct, frozen=True, kw_only=True):
@@ -54,10 +60,11 @@ class PlottedOperations(Struct, frozen=True, kw_only=True):
     names: tuple[str, ...]
 
     @staticmethod
-    def of(history: History, lost: Ints) -> "PlottedOperations":
-        """Compute the coordinates. `lost` contains the history indices of the lost writes."""
+    def of(history: History, lost: Ints, violations: Ints) -> "PlottedOperations":
+        """Compute the coordinates. `lost` and its subset `violations` are the history indices of lost writes."""
         layer = np.array([_LAYER_OF[op.outcome] for op in history], np.int64)
         layer[lost[layer[lost] == KEPT]] = LOST
+        layer[violations[layer[violations] == LOST]] = VIOLATION
         frequent = [name for name, _ in Counter(op.f for op in history).most_common()]
         codes = {name: min(rank, MOST_NAMES) for rank, name in enumerate(frequent)}
         names = [safe_label(name, 40) for name in frequent[:MOST_NAMES]]
@@ -97,7 +104,7 @@ def select_detailed(
         (_by_distance(plotted, findings_ns or faults_ns), 1),
         (nearest, 1),
         (nearest[plotted.layer[nearest] != KEPT], 2),
-        (slowest[plotted.layer[slowest] <= LOST], 4),
+        (slowest[plotted.layer[slowest] <= VIOLATION], 4),
         (slowest, 8),
     ):
         first = rows[:MOST_SINGLES]

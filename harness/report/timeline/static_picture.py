@@ -9,7 +9,7 @@ import numpy as np
 from msgspec import Struct
 
 from harness.report.timeline.lanes import LagLines, TrackSpan
-from harness.report.timeline.operations import LAYERS, LOST, PlottedOperations
+from harness.report.timeline.operations import LAYERS, LOST, VIOLATION, PlottedOperations
 
 _BARS = 150
 _COLUMNS, _ROWS = 300, 50
@@ -112,7 +112,7 @@ def latency(plotted: PlottedOperations, axis: TimeAxis) -> Panel:
         rows = rows[np.unique(buckets[rows], return_index=True)[1]]
         points = zip((100 * x[rows]).tolist(), (100 - 100 * height[rows]).tolist(), strict=True)
         paths[f"tl-points tl-{layer}"] = "".join(f"M{left:.1f} {top:.0f}h0" for left, top in points)
-    rows = np.flatnonzero(plotted.layer <= LOST)
+    rows = np.flatnonzero(plotted.layer <= VIOLATION)
     rows = rows[np.argsort(plotted.at_ns[rows], kind="stable")]
     bars = [np.sort(bar) for bar in np.split(height[rows], np.searchsorted(plotted.at_ns[rows], edges))[1:-1]]
     for look, share in (("tl-high", 0.99), ("tl-median", 0.5)):

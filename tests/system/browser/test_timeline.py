@@ -96,8 +96,13 @@ def test_the_timeline_shows_roles_faults_and_lag_with_and_without_javascript(rep
     expect(page.locator(".tl-node")).to_have_text([re.compile(each, re.DOTALL) for each in lanes])
     expect(page.locator(".tl-fault")).to_contain_text(["partition n3", "kill n1"])
     lost = json.loads(report.with_name("results.json").read_text())["lost"]
-    expect(page.locator(".tl-count-lost")).to_have_text(str(lost))
-    still = (".tl-rates .tl-lost", ".tl-latency .tl-lost", ".tl-latency .tl-median", ".tl-lag .tl-hue-2")
+    expect(page.locator(".tl-count-violation")).to_have_text(str(lost))
+    still = (
+        ".tl-rates .tl-violation",
+        ".tl-latency .tl-violation",
+        ".tl-latency .tl-median",
+        ".tl-lag .tl-hue-2",
+    )
     for selector in (".tl-row .tl-behind", *((".tl-lag canvas",) if script else still)):
         expect(page.locator(selector).last).to_be_visible()
     expect(page.get_by_label("Zoom in")).to_be_visible(visible=script)
@@ -224,6 +229,25 @@ def test_the_timeline_escapes_hostile_text(tmp_path, live):
     expect(page.locator(".tl-fault .tl-name")).to_have_text([shown])
     page.press(".tl-stage", "n")
     expect(page.locator(".tl-tip")).to_contain_text(f'add "{shown}"')
-    expect(page.locator(".tl-count-lost")).to_have_text("1")
+    expect(page.locator(".tl-count-violation")).to_have_text("1")
     assert "\u202e" not in page.content()
     assert page.locator("img").count() == 0
+
+
+@pytest.mark.parametrize("writes", [100, 50_000])
+def test_only_the_losses_that_are_violations_are_red(tmp_path, live, writes):
+    history = History.of(
+        Operation(id=n, process=0, f="add", call_ns=n * S, return_ns=(n + 1) * S, outcome=Outcome.OK)
+        for n in range(writes)
+    )
+    permitted = RootCause(verdict=Verdict.PASSED, checker="", key="", title="", lost=f"0-{writes // 4}")
+    forbidden = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost=str(writes // 2))
+    write_page(tmp_path, history, [forbidden, permitted], [])
+    page = live(tmp_path / "page.html")
+    red_charts = """count => count === [...document.querySelectorAll(".tl-plot canvas")].filter((canvas) =>
+        canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height).data
+            .some((red, i, data) => i % 4 === 0 && data[i + 3] > 99 && red > data[i + 1] + 99)).length"""
+    page.wait_for_function(red_charts, arg=2)
+    page.uncheck("[value=violation]")
+    page.wait_for_function(red_charts, arg=0)
+    expect(page.locator(".tl-count-lost")).to_have_text(f"{writes // 4 + 1:,}")

@@ -1,7 +1,7 @@
 // Unpacks the timeline's data and aggregates it for a period. harness/report/timeline/operations.py defines the format.
 
-const LAYERS = ["ok", "lost", "info", "fail"];
-const [KEPT, LOST] = [0, 1];
+const LAYERS = ["ok", "lost", "violation", "info", "fail"];
+const [KEPT, LOST, VIOLATION] = [0, 1, 2];
 const LEVELS = 240; // latency steps per power of ten, used to compute quantiles
 
 async function inflate(base64) {
@@ -78,14 +78,14 @@ function summarise(data, view, most) {
     for (let bar = 0, row = bisect(at, Math.max(first, data.start - (at === counted.at) * data.slice / 2)); bar < length; bar++) {
       for (const end = bisect(at, first + (bar + 1) * step); row < end; row++) {
         if (!wanted[series[row]]) continue;
-        const layer = series[row] & 3;
+        const layer = series[row] % LAYERS.length;
         counts[layer][bar] += count[row];
-        if (layer <= LOST) histogram[bar * levels + level[row]] += count[row];
+        if (layer <= VIOLATION) histogram[bar * levels + level[row]] += count[row];
       }
     }
   }
   const quantile = (share) => Array.from({ length }, (_, bar) => {
-    let left = Math.ceil(share * (counts[KEPT][bar] + counts[LOST][bar])), level = -1;
+    let left = Math.ceil(share * (counts[KEPT][bar] + counts[LOST][bar] + counts[VIOLATION][bar])), level = -1;
     while (left > 0) left -= histogram[bar * levels + ++level];
     return level < 0 ? null : 10 ** (data.decades[0] + level / LEVELS);
   });
@@ -95,12 +95,12 @@ function summarise(data, view, most) {
 
 // Counts the wanted operations on a grid of time and latency. Each bucket has one count for each layer.
 function scatter(data, { from, until, wanted }, columns, rows) {
-  const grid = new Uint32Array(columns * rows * 4), across = columns / (until - from);
+  const grid = new Uint32Array(columns * rows * LAYERS.length), across = columns / (until - from);
   const rowOf = Uint32Array.from({ length: data.levels }, (_, level) => rows - 1 - Math.floor(level * rows / data.levels));
   for (const { at, series, level, count } of [data.counted, data.singles]) {
     for (let row = bisect(at, from), end = bisect(at, until); row < end; row++) {
       if (!wanted[series[row]]) continue;
-      grid[(rowOf[level[row]] * columns + ((at[row] - from) * across | 0)) * 4 + (series[row] & 3)] += count[row];
+      grid[(rowOf[level[row]] * columns + ((at[row] - from) * across | 0)) * LAYERS.length + (series[row] % LAYERS.length)] += count[row];
     }
   }
   return grid;

@@ -51,7 +51,8 @@ class Plots {
     };
     this.fills = {
       ok: this.color("tl-ok"),
-      lost: pattern("tl-lost", "page", 0.6, "M0 0L6 6M6 0L0 6"),
+      lost: pattern("tl-lost", "page", 1, "M.5 0V6M3.5 0V6"),
+      violation: pattern("tl-violation", "page", 0.6, "M0 0L6 6M6 0L0 6"),
       info: pattern("unknown-light", "tl-info", 1.6, "M-3 3L3 -3M0 6L6 0M3 9L9 3"),
       fail: pattern("neutral-light", "tl-fail", 1, "M0 .5H6M0 3.5H6"),
     };
@@ -116,7 +117,7 @@ class Plots {
       const radius = total > 2 * width ? 1.3 : total > width / 3 ? 1.7 : 2.6;
       for (const [{ at, series, level }, [first, end], alpha] of [[data.counted, counted, 0.3], [data.singles, singles, 0.6]]) {
         for (let row = first; row < end; row++) {
-          const layer = series[row] & 3, y = height * (1 - level[row] / data.levels);
+          const layer = series[row] % LAYERS.length, y = height * (1 - level[row] / data.levels);
           if (view.wanted[series[row]]) mark(layer, (at[row] - view.from) * across, y, radius + (layer && 0.5), alpha * (layer ? 1.5 : 1.15));
         }
       }
@@ -128,14 +129,16 @@ class Plots {
     const columns = Math.ceil(width / BUCKET), rows = Math.ceil(height / BUCKET), grid = scatter(this.data, this.view, columns, rows);
     const pen = canvas(columns, rows), image = pen.createImageData(columns, rows), others = LAYERS.map(() => new Map());
     let most = 4;
-    for (let i = 0; i < grid.length; i += 4) if (grid[i] > most) most = grid[i];
+    for (let i = 0; i < grid.length; i += LAYERS.length) if (grid[i] > most) most = grid[i];
     const densest = Math.log(most);
     for (let i = 0; i < grid.length; i++) {
+      if (!grid[i]) continue;
+      const layer = i % LAYERS.length, bucket = (i - layer) / LAYERS.length;
       // A few unknown or failed operations must not cover many acknowledged ones. A lost write always shows.
-      if (!grid[i] || (i & 3) > LOST && 5 * grid[i] < grid[i & ~3]) continue;
-      const x = (i >> 2) % columns, y = (i >> 2) / columns | 0;
-      if (i & 3) others[i & 3].set((y >> 1) * columns + (x >> 1), [(x + 0.5) * width / columns, (y + 0.5) * height / rows]);
-      else image.data[i + 3] = 95 + 150 * Math.log(grid[i]) / densest;
+      if (layer > VIOLATION && 5 * grid[i] < grid[i - layer]) continue;
+      const x = bucket % columns, y = bucket / columns | 0;
+      if (layer) others[layer].set((y >> 1) * columns + (x >> 1), [(x + 0.5) * width / columns, (y + 0.5) * height / rows]);
+      else image.data[4 * bucket + 3] = 95 + 150 * Math.log(grid[i]) / densest;
     }
     pen.putImageData(image, 0, 0);
     Object.assign(pen, { globalCompositeOperation: "source-in", fillStyle: this.fills.ok });
@@ -146,9 +149,10 @@ class Plots {
   }
 }
 
-// A dot, a cross, a triangle and a square, so that the outcomes differ without color.
+// A dot, a ring, a cross, a triangle and a square, so that the outcomes differ without color.
 const MARKERS = [
   (pen, x, y, r) => { pen.arc(x, y, r, 0, 2 * Math.PI); pen.fill(); },
+  (pen, x, y, r) => { pen.arc(x, y, r, 0, 2 * Math.PI); pen.stroke(); },
   (pen, x, y, r) => { pen.moveTo(x - r, y - r); pen.lineTo(x + r, y + r); pen.moveTo(x + r, y - r); pen.lineTo(x - r, y + r); pen.stroke(); },
   (pen, x, y, r) => { pen.moveTo(x, y - 1.4 * r); pen.lineTo(x + 1.4 * r, y + r); pen.lineTo(x - 1.4 * r, y + r); pen.fill(); },
   (pen, x, y, r) => pen.fillRect(x - 0.8 * r, y - 0.8 * r, 1.6 * r, 1.6 * r),

@@ -19,7 +19,7 @@ function swatch(layer) {
 }
 
 function describeSingle({ data, clocks }, row) {
-  const [call, id, process, node] = data.texts[row].split("\t"), took = data.took[row], layer = data.series[row] & 3;
+  const [call, id, process, node] = data.texts[row].split("\t"), took = data.took[row], layer = data.series[row] % LAYERS.length;
   const called = data.singles.at[row] - took;
   return [
     [`#${id}`, element("code", "", "", call)],
@@ -34,7 +34,7 @@ function describeBar({ data, clocks, summary: { first, step, counts, median, hig
   const lines = counts.flatMap((layer, i) => layer[bar] ? [element("div", "", "", swatch(i), `${number(layer[bar])} ${data.outcomes[i]}`)] : []);
   const pairs = [[`in ${clocks.duration(step)}`, ...lines.length ? lines : ["no operation completed"]]];
   const about = (ns) => clocks.duration(+ns.toPrecision(2));
-  if (median[bar]) pairs.push(["latency", `median ${about(median[bar])}, ${counts[KEPT][bar] + counts[LOST][bar] < 100 ? "slowest" : "p99"} ${about(high[bar])}`]);
+  if (median[bar]) pairs.push(["latency", `median ${about(median[bar])}, ${counts[KEPT][bar] + counts[LOST][bar] + counts[VIOLATION][bar] < 100 ? "slowest" : "p99"} ${about(high[bar])}`]);
   return pairs;
 }
 

@@ -26,7 +26,7 @@ class View {
   filter() {
     this.hidden = new Set([...this.root.querySelectorAll("[type=checkbox]:not(:checked)")].map((box) => box.value));
     const name = this.part("names").selectedIndex - 1;
-    this.wanted = Uint8Array.from({ length: 64 }, (_, series) => !this.hidden.has(LAYERS[series & 3]) && (name < 0 || name === series >> 2));
+    this.wanted = Uint8Array.from({ length: 128 }, (_, series) => !this.hidden.has(LAYERS[series % LAYERS.length]) && (name < 0 || name === Math.floor(series / LAYERS.length)));
     this.clocks.local = this.part("zones")?.selectedIndex === 1;
     this.redraw();
   }
@@ -75,7 +75,7 @@ class View {
     let found = -1, least = REACH;
     for (let row = bisect(at, Math.max(this.from, time - REACH * pixel)); at[row] <= Math.min(this.until, time + REACH * pixel); row++) {
       const distance = Math.hypot((at[row] - time) / pixel, box.bottom - box.height * level[row] / this.data.levels - clientY);
-      const favored = (series[row] & 3) === LOST ? distance / 2 - 1 : distance;
+      const favored = [LOST, VIOLATION].includes(series[row] % LAYERS.length) ? distance / 2 - 1 : distance;
       if (favored < least && this.wanted[series[row]]) [found, least] = [row, favored];
     }
     return found;

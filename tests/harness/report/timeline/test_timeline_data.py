@@ -149,10 +149,10 @@ def test_hundreds_of_faults_fit_into_a_few_rows():
 
 def test_the_still_picture_counts_every_operation_and_draws_lost_ones_apart():
     cause = RootCause(verdict=Verdict.FAILED, checker="", key="", title="", lost="0-99")
-    timeline = timeline_of(history_of(400), [cause])
-    assert [count for _, count in timeline.outcomes.values()] == [150, 50, 100, 100]
+    timeline = timeline_of(history_of(400), [cause, replace(cause, verdict=Verdict.PASSED, lost="0-159")])
+    assert [count for _, count in timeline.outcomes.values()] == [120, 30, 50, 100, 100]
     full = float(timeline.rates.labels[-1]) * timeline.axis.end_ns / S
-    for layer, stacked in (("ok", 150), ("lost", 50), ("info", 300), ("fail", 400)):
+    for layer, stacked in (("ok", 120), ("lost", 30), ("violation", 50), ("info", 300), ("fail", 400)):
         x, y = (
             np.array(re.findall(r"([\d.]+)% ([\d.]+)%", timeline.rates.polygons[f"tl-{layer}"]), float).T
             / 100
@@ -164,7 +164,7 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
     monkeypatch.setattr(operations, "MOST_SINGLES", 50)
     slowed = (replace(op, return_ns=op.return_ns + 5 * MS * (op.id == 3000)) for op in history_of(4000))
     history = History.of(slowed)
-    plotted = operations.PlottedOperations.of(history, NO_ROWS)
+    plotted = operations.PlottedOperations.of(history, NO_ROWS, NO_ROWS)
     rows, texts = operations.select_detailed(
         history, plotted, named=np.array([500]), findings_ns=[10 * S], faults_ns=[20 * S]
     )
@@ -176,7 +176,7 @@ def test_operations_near_findings_and_faults_and_the_slowest_ones_keep_their_det
 def test_counts_get_coarser_until_they_fit_and_lose_no_operation(monkeypatch):
     monkeypatch.setattr(operations, "MOST_COUNTS", 200)
     _, slice_ns, format_ids = operations.count_operations(
-        operations.PlottedOperations.of(history_of(4000), NO_ROWS), np.arange(10)
+        operations.PlottedOperations.of(history_of(4000), NO_ROWS, NO_ROWS), np.arange(10)
     )
     planes = np.frombuffer(zlib.decompress(format_ids), np.uint8).reshape(4, 4, -1)
     assert (slice_ns, (256 ** np.arange(4) @ planes[3]).sum()) == (S, 3990)

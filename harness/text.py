@@ -41,13 +41,13 @@ _TIME_UNIT = re.compile(r"_(ms|s|secs?|seconds)$")
 
 
 def plural(count: int, noun: str) -> str:
-    """Return a number with its noun: "1 write", "2 writes"."""
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+    """Return a number with its noun: "1 write", "1,200 writes"."""
+    return f"{count} {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 def share_of(count: int, total: int, noun: str) -> str:
     """Return a part of a total: "3 of 1,200 reads"."""
-    return f"{count:,} of {total:,} {noun}{'' if total == 1 else 's'}"
+    return f"{count:,} of {plural(total, noun)}"
 
 
 def lost_of(lost: int, acknowledged: int) -> str:

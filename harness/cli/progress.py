@@ -96,7 +96,7 @@ class BatchProgress:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
         failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
-        statistics = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}{failovers}"
+        statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
             statistics = ", ".join(
                 filter(None, (statistics, summary_text.stop(run), summary_text.left_out(run)))
@@ -156,7 +156,7 @@ def run_view(directory: Path) -> LiveView:
         ("rate", f"{now.rate:,.0f} operations/s"),
         (
             "acknowledged",
-            f"{plural(now.acknowledged, 'write')}; {now.failed_operations} failed, {now.unknown} unknown",
+            f"{plural(now.acknowledged, 'write')}; {now.failed_operations:,} failed, {now.unknown:,} unknown",
         ),
         ("latency", latency(now.latency)),
         ("active faults", ", ".join(now.faults) or "none"),
@@ -181,7 +181,7 @@ def brief_status(directory: Path) -> list[str]:
 def _in_short(name: str, now: RunProgress) -> Iterator[str]:
     yield _head(name, now)
     if now.acknowledged:
-        yield f"{now.rate:,.0f} operations/s, {now.acknowledged} acknowledged, latency {latency(now.latency)}"
+        yield f"{now.rate:,.0f} operations/s, {now.acknowledged:,} acknowledged, latency {latency(now.latency)}"
         yield f"active faults: {', '.join(now.faults) or 'none'}"
     if now.nodes:
         yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)

@@ -51,7 +51,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     if checked:
         yield ""
         writes = plural(result.acknowledged, "write")
-        yield f"  {writes} acknowledged, {result.failed_operations} failed, {result.unknown} unknown"
+        yield f"  {writes} acknowledged, {result.failed_operations:,} failed, {result.unknown:,} unknown"
         yield f"  {losses(result)}" + f", {plural(result.failovers, 'failover')}" * bool(result.failovers)
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
         yield f"  latency {latency(result.latency)}"
@@ -130,17 +130,17 @@ def losses(result: RunResult | RunSummary) -> str:
     """Describe how many acknowledged writes were lost, and how many of those losses the guarantee permits."""
     if result.lost is None:
         return f"losses {NOT_CHECKED}"
-    text = f"{result.lost} lost"
+    text = f"{result.lost:,} lost"
     if result.looked_for < result.acknowledged:
-        text += f" of {result.looked_for} that were checked"
+        text += f" of {result.looked_for:,} that were checked"
     if not result.lost:
         return text
     if _only_unexpected(result):
         return f"{text} (none expected)"
     permitted, forbidden = result.permitted or 0, result.forbidden or 0
     unproved = result.lost - permitted - forbidden
-    more = f", {unproved} inconclusive" if unproved else ""
-    return f"{text} ({permitted} permitted, {forbidden} forbidden{more})"
+    more = f", {unproved:,} inconclusive" if unproved else ""
+    return f"{text} ({permitted:,} permitted, {forbidden:,} forbidden{more})"
 
 
 def loss(run: RunSummary) -> str:
@@ -187,7 +187,7 @@ def lost(result: RunResult | RunSummary) -> str:
     if result.lost is None:
         return NOT_CHECKED
     part = result.looked_for < result.acknowledged
-    return f"{result.lost} of {result.looked_for}" if part else str(result.lost)
+    return f"{result.lost:,} of {result.looked_for:,}" if part else f"{result.lost:,}"
 
 
 def statistics(run: RunSummary) -> Iterator[str]:
@@ -217,7 +217,7 @@ def rpo(value: Rpo | None) -> str:
         return "-"
     if not value.operations:
         return "0"
-    return f"{plural(value.operations, 'operation')}, {value.bytes} bytes, {value.seconds:.2f} s"
+    return f"{plural(value.operations, 'operation')}, {value.bytes:,} bytes, {value.seconds:.2f} s"
 
 
 def latency(value: Latency) -> str:

@@ -31,7 +31,7 @@ def test_async_loses_writes_and_the_report_shows_them(tmp_path: Path) -> None:
     run = make_test_case(tmp_path, "async", "primary-isolated", "--expect-no-loss", code=1)
     assert run["lost"] == run["permitted"] > 0
     page = (tmp_path / "runs/latest/report.html").read_text()
-    assert "FAILED" in page and f"{run['lost']} lost" in page
+    assert "FAILED" in page and f"{run['lost']:,} lost" in page
     assert f'href="{run["directory"]}/report.html' in page
     assert "FAILED" in (tmp_path / "runs/latest" / run["directory"] / "report.html").read_text()
 

@@ -170,5 +170,5 @@ def test_a_crash_that_prevents_the_final_reads_is_the_headline(tmp_path: Path) -
     done = run_new_adapter(tmp_path, CRASHES_AT_A_RESTART, "run", "s.yaml", "--json", fault="kill: {}")
     result = json.loads(done.stdout)
     assert done.returncode == 2 and result["headline"].startswith("1 of 3 servers crashed")
-    assert f"and {result['acknowledged']} acknowledged write" in result["headline"]
+    assert f"and {result['acknowledged']:,} acknowledged write" in result["headline"]
     assert "cannot be read: server on n1 exited with status 2: fatal error: fault" in result["headline"]

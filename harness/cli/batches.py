@@ -75,11 +75,9 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
         command, suite.scenarios, defaults.identity, budget_s=chosen.budget_s, now=datetime.now(UTC)
     )
     display = Display(stderr=chosen.as_json)
-    for line in (
-        steps.header(f"{defaults.subject or _subject(suite.scenarios)}, seed {defaults.seed}"),
-        *defaults.outline,
-    ):
-        display.paragraph("", line)
+    display.wrap(steps.header(f"{defaults.subject or _subject(suite.scenarios)}, seed {defaults.seed}"))
+    for line in defaults.outline:
+        display.wrap(line)
     planned = suite.planned if isinstance(suite, ListedRuns | WithProtocol) else {}
     record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None

@@ -50,6 +50,9 @@ _UNBROKEN = re.compile(r"`[^`]{1,70}`| = |acked run \S+|--[a-z-]+ (?=\S)")
 """Matches commands, options and settings, which are not wrapped at their spaces."""
 
 
+_LABEL = re.compile(r"  [ >] +[\d.]+ s  | *\w+(?: \([\w ]+\))?: | +")
+
+
 class Colored(NamedTuple):
     """Text that a terminal shows in the color of a verdict."""
 
@@ -184,6 +187,11 @@ class Display:
         )
         for number, line in enumerate(lines):
             self.say(" " * len(label) if number else label, line.replace("\0", " "))
+
+    def wrap(self, line: str) -> None:
+        """Print a line as a `paragraph`. Its indentation, and a leading time or "name: ", form the label."""
+        label = found[0] if (found := _LABEL.match(line)) else ""
+        self.paragraph(label, line[len(label) :])
 
     def table(
         self, title: str, columns: Sequence[str], rows: Iterable[Iterable[str]], *, spare: Sequence[str] = ()

@@ -28,9 +28,8 @@ from harness.scenario import assembly
 from harness.text import duration
 from harness.verdict import Verdict, exit_code
 
-_WRAPPED = re.compile(r"(  [ >] +[\d.]+ s  |  Checks \(.*?\): |  (?=[A-Z]|n\d))(.+)")
-"""Splits a timed event or a sentence of a run's summary into its label and its text. Other lines quote errors and
-logs, and are not wrapped, so that they can be searched for."""
+_VERBATIM = re.compile(r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|crashed): ")
+"""Matches the lines of a run's summary that quote errors and logs. They stay unwrapped and searchable."""
 
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
@@ -110,11 +109,9 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool
     display = Display(stderr=False)
     display.paragraph("", header(summary_text.subject(result)))
     display.say("")
+    wrap = not verbose and all(check.verdict is not Verdict.ERROR for check in result.checks)  # no traceback
     for line in summary_text.lines(result, short=not verbose):
-        if found := _WRAPPED.fullmatch(line):
-            display.paragraph(*found.groups())
-        else:
-            display.say(line)
+        (display.wrap if wrap and not _VERBATIM.match(line) else display.say)(line)
     unchecked = result.skipped is None and not result.checks and not (run.state and run.state.port_conflict)
     if unchecked and (run.directory / run_directory.HISTORY_FILE).is_file():
         display.say(f"  not checked; {check_hint(run)}")

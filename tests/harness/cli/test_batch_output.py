@@ -11,12 +11,14 @@ import click
 import pytest
 from msgspec.structs import replace
 
+from harness.api.checker import ExplanationStep
 from harness.api.configuration import Copy, MeasuredCopy, Measurement
 from harness.api.contract import Mode
 from harness.cli import batch_output, command_line, help_text, steps
 from harness.cli.display import Display
 from harness.history.record.batch_result import BatchResult
-from harness.history.record.result import FaultTally
+from harness.history.record.recording import Recording
+from harness.history.record.result import FaultTally, RootCause, RunResult
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
@@ -130,3 +132,18 @@ def test_each_example_is_a_valid_command_line(example: str) -> None:
     while isinstance(command, click.Group):
         command = command.get_command(click.Context(command), words.pop(0))
     command.make_context("acked", words)
+
+
+def test_a_wrapped_outline_is_indented(capsys: pytest.CaptureFixture[str]) -> None:
+    Display(stderr=False).wrap(f"  scenarios: {', '.join(['primary-destroyed'] * 4)}")
+    assert capsys.readouterr().out.splitlines()[1:] == ["             primary-destroyed"]
+
+
+def test_the_summary_of_a_run_fits_80_columns(capsys: pytest.CaptureFixture[str]) -> None:
+    long = "many words " * 10
+    cause = RootCause(verdict=Verdict.FAILED, checker="", key="", title=long, sentence=long)
+    causes = (replace(cause, steps=(ExplanationStep(None, long), ExplanationStep(0, long))), cause)
+    result = RunResult(name="x", verdict=Verdict.FAILED, mode="sync", seed=1, causes=causes)
+    steps.print_run(result, Recording(Path("x")), as_json=False, verbose=False, repeat="acked run x")
+    out = capsys.readouterr().out
+    assert max(map(len, out.splitlines())) <= 80 and out.count("words") == 50

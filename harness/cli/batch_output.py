@@ -53,8 +53,9 @@ def show(
 ) -> None:
     """Print a result. `hosts` has the options that select the user's hosts. `links` precede the report's path."""
     directory = short_path(result.directory)
-    for table in (tables.losses(result.test_cases), tables.waits_for(result.probes)):
-        _show_table(table, display)
+    if verbose or not _is_long_pass(result):
+        _show_table(tables.losses(result.test_cases), display)
+    _show_table(tables.waits_for(result.probes), display)
     for section in _details(result) if verbose else ():
         show_section(section, display)
     for verdict, title, fields in _failures(result, directory, hosts):
@@ -96,6 +97,13 @@ def show_section(section: Section, display: Display) -> None:
         display.say(section.title)
     for line in section.lines:
         display.paragraph("- ", line)
+
+
+def _is_long_pass(result: BatchResult) -> bool:
+    """Return whether the matrix of a configuration is one long column of zeros, which its headline summarizes."""
+    table = tables.losses(result.test_cases)
+    zeros = all([each.text for each in row] in (["0"], ["-"]) for row in table.rows.values())
+    return bool(result.configuration) and zeros and len(table.rows) > MOST_LINES
 
 
 def _show_table(table: tables.Table, display: Display) -> None:
@@ -251,7 +259,7 @@ def _charts(result: BatchResult, width: int) -> Iterator[Section]:
 def _qualifications(result: BatchResult, *, verbose: bool) -> Iterator[Section]:
     """Yield the sections that say what was tested, and what was not."""
     if config := result.configuration:
-        yield batch_text.configuration(config)
+        yield batch_text.configuration(config, with_setup=verbose or not _is_long_pass(result))
         yield Section("Not tested", config.not_tested)
     known = (each for each in result.findings if _is_known(each, result))
     # With several modes, the dashes in the matrix already show what is not applicable.

@@ -48,14 +48,12 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     yield Section("Not tested", config.not_tested)
 
 
-def configuration(config: ConfigAnswer) -> Section:
+def configuration(config: ConfigAnswer, *, with_setup: bool = True) -> Section:
     """Return the section that describes the cluster that Acked built from the user's files."""
-    unused = (
-        [f"The test servers did not use your values of {', '.join(config.left_out)}."]
-        if config.left_out
-        else []
-    )
-    return Section("Tested configuration", (setup(config), *config.cluster, *unused))
+    lines = (setup(config), *config.cluster) if with_setup else config.cluster
+    if config.left_out:
+        lines += (f"The test servers did not use your values of {', '.join(config.left_out)}.",)
+    return Section("Tested configuration", lines)
 
 
 def fix(result: BatchResult, directory: Path) -> Iterator[Section]:

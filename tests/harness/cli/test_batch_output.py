@@ -19,6 +19,7 @@ from harness.cli.display import Display
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.recording import Recording
 from harness.history.record.result import FaultTally, RootCause, RunResult
+from harness.scenario import overrides
 from harness.scenario.builtin.matrix import Plan
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
@@ -37,9 +38,11 @@ WAITS = MeasuredCopy(
 )
 
 
-def conclude(plan: Plan, last: dict[str, Any] | None, **record: Any) -> BatchResult:
+def conclude(
+    plan: Plan, last: dict[str, Any] | None, *given: overrides.Override, **record: Any
+) -> BatchResult:
     """Conclude a batch of passing runs. `last` changes the summary of the last run, and None omits that run."""
-    suite, entries = Verification(plan), []
+    suite, entries = Verification(plan, given), []
     for run in suite.runs:
         lost = 111 if run.known_bad_for else 0
         made = run.annotate(entry(run.name, acknowledged=900, looked_for=900, lost=lost, permitted=lost))
@@ -147,3 +150,13 @@ def test_the_summary_of_a_run_fits_80_columns(capsys: pytest.CaptureFixture[str]
     steps.print_run(result, Recording(Path("x")), as_json=False, verbose=False, repeat="acked run x")
     out = capsys.readouterr().out
     assert max(map(len, out.splitlines())) <= 80 and out.count("words") == 50
+
+
+def test_a_passing_configuration_fits_40_lines_and_says_what_was_not_tested(tmp_path: Path) -> None:
+    (file := tmp_path / "postgresql.conf").write_text("synchronous_standby_names = 'ANY 1 (*)'")
+    plan = Plan(system="postgresql", modes=(Mode.SEMI_SYNC,), expect_no_loss=True)
+    config = overrides.of_value("--config", "config", [str(file)])
+    lines = ["the header", *show(result := conclude(plan, {}, config))]
+    assert len(lines) <= 40 and "Not tested" in lines
+    assert all(each in " ".join(map(str.strip, lines)) for each in result.configuration.not_tested)
+    assert show(conclude(plan, {"verdict": Verdict.INCONCLUSIVE}, config))[1].startswith("Writes lost")

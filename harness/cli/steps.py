@@ -28,8 +28,8 @@ from harness.scenario import assembly
 from harness.text import duration
 from harness.verdict import Verdict, exit_code
 
-_VERBATIM = re.compile(r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|crashed): ")
-"""Matches the lines of a run's summary that quote errors and logs. They stay unwrapped and searchable."""
+_VERBATIM = re.compile(r"$|ERROR: |INCONCLUSIVE: the run was skipped| *(error|warning|crashed): |  [\w-]+  ")
+"""Matches the lines of a run's summary that are not wrapped: tables, and quotations that people search for."""
 
 
 def new_directory(results: Path, name: str, seed: int, *, exactly: Path | None = None) -> Path:
@@ -109,7 +109,7 @@ def print_run(result: RunResult, run: Recording, *, as_json: bool, verbose: bool
     display = Display(stderr=False)
     display.paragraph("", header(summary_text.subject(result)))
     display.say("")
-    wrap = not verbose and all(check.verdict is not Verdict.ERROR for check in result.checks)  # no traceback
+    wrap = all(check.verdict is not Verdict.ERROR for check in result.checks)  # no traceback
     for line in summary_text.lines(result, short=not verbose):
         (display.wrap if wrap and not _VERBATIM.match(line) else display.say)(line)
     unchecked = result.skipped is None and not result.checks and not (run.state and run.state.port_conflict)

@@ -27,16 +27,9 @@ ANSWER = "Which scenarios lose acknowledged writes"
 GAPS = "Why the result is incomplete"
 
 
-def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the main sections, which say which scenarios lose writes and what was not tested."""
-    yield from [section(result.probes)] if result.probes else ()
-    yield from _losses(result, directory)
-    yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
-
-
 def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     if not (config := result.configuration):
-        yield from [Section(ANSWER, result.answer.sentences)] if result.answer and result.answer.modes else ()
+        yield Section(ANSWER, result.answer.sentences if result.answer else ())
         return
     yield configuration(config)
     for each in config.explanations:
@@ -100,21 +93,21 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections that are shown after the main ones (see `answer`). Paths start with `directory`."""
-    unchecked = [_test_cases_alike(group, directory) for group in overview.needing_attention(result)]
-    for section in (
-        *(
-            Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
-            for each in result.findings
-            if not _is_explained(each, result.configuration)
-        ),
-        Section(GAPS, result.gaps),
-        Section("Test cases that did not pass cleanly", tuple(unchecked)),
-        *result.sections,
-        warnings(result),
-    ):
-        if section.lines or section.rows:
-            yield section
+    """Yield the sections of a complete summary, some of which may be empty. Paths start with `directory`."""
+    if result.probes:
+        yield section(result.probes)
+    yield from _losses(result, directory)
+    yield overview.waits(result)
+    yield overview.inapplicable(result)
+    for each in result.findings:
+        if not _is_explained(each, result.configuration):
+            yield Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
+    yield Section(GAPS, result.gaps)
+    unchecked = (_test_cases_alike(group, directory) for group in overview.needing_attention(result))
+    yield Section("Test cases that did not pass cleanly", tuple(unchecked))
+    yield from result.sections
+    yield warnings(result)
+    yield from tables(result)
 
 
 def tables(result: BatchResult) -> Iterator[Section]:

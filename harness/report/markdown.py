@@ -85,18 +85,14 @@ def of_run(run: RunSummary) -> bytes:
 def of_batch(result: BatchResult) -> bytes:
     """Return the summary of a batch of runs. Paths in it start with the name of the batch's directory."""
     directory = Path(Path(result.directory).name)
-    sections = (
-        *batch_text.answer(result, directory),
-        *batch_text.sections(result, directory),
-        *batch_text.tables(result),
-    )
+    sections = (each for each in batch_text.sections(result, directory) if each.lines or each.rows)
     test_cases = batch_text.all_test_cases(result)
     return document(
         (
             title(result.verdict, result.headline),
             bullets(f"Warning: {each}" for each in batch_text.caveats(result)),
             text(result.about),
-            *([text(result.protocol)] if result.protocol else ()),
+            text(result.protocol),
             *(block for section in sections for block in _section(section)),
             *collapsed(test_cases.title, table(test_cases.columns, test_cases.rows)),
         )

@@ -12,7 +12,7 @@ error         an error: the harness or a node failed
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from xml.etree import ElementTree as ET
 
 from harness.history.record.batch_result import BatchResult, TestCaseResult, TestCaseState
@@ -28,14 +28,13 @@ _NOT_XML = re.compile("[\ufffe\uffff]")
 
 def of_run(run: RunSummary) -> bytes:
     """Return the report of one run."""
-    message, verdict = run.skipped or overview.finding(run), None if run.skipped else run.verdict
-    case = _case(run.mode, run.name, verdict, message, _details(run, message), seconds=run.seconds)
-    return _document({"acked run": [case]})
+    outcome = _outcome(None if run.skipped else run.verdict, run.skipped or overview.finding(run), run)
+    return _document({"acked run": [_case(run.mode, run.name, run.seconds, outcome)]})
 
 
 def of_batch(result: BatchResult) -> bytes:
     """Return the report of a batch. Each gap in coverage that prevents a pass becomes a failed test case."""
-    gaps = [_case("gaps", gap, Verdict.INCONCLUSIVE, gap, [gap], seconds=0.0) for gap in result.gaps]
+    gaps = [_case("gaps", gap, 0.0, _outcome(Verdict.INCONCLUSIVE, gap)) for gap in result.gaps]
     name = f"acked {result.command}"
     return _document({name: list(map(_of_test_case, result.test_cases)), f"{name}: gaps": gaps})
 
@@ -45,39 +44,29 @@ def _of_test_case(test_case: TestCaseResult) -> ET.Element:
     skipped = test_case.state in (TestCaseState.SKIPPED, TestCaseState.KNOWN) or not test_case.state.counts
     if test_case.state is TestCaseState.INAPPLICABLE:
         message = f"{test_case.state}: {message}"
-    details = _details(run, message) if run else [message]
-    element = _case(
-        test_case.group,
-        test_case.name,
-        None if skipped else test_case.state.verdict,
-        message,
-        details,
-        seconds=test_case.seconds,
-    )
+    outcome = _outcome(None if skipped else test_case.state.verdict, message, run)
+    element = _case(test_case.group, test_case.name, test_case.seconds, outcome)
     if test_case.state is TestCaseState.FLAKY and run and (first := run.first_attempt):
         tag = "flakyError" if first.verdict is Verdict.ERROR else "flakyFailure"
         element.insert(0, _element(tag, type=first.verdict, message=summary_text.first_attempt(first)))
     return element
 
 
-def _case(
-    classname: str,
-    name: str,
-    verdict: Verdict | None,
-    message: str,
-    details: Iterable[str],
-    *,
-    seconds: float,
-) -> ET.Element:
-    element = _element("testcase", classname=classname, name=name, time=f"{seconds:.3f}")
+def _outcome(verdict: Verdict | None, message: str, run: RunSummary | None = None) -> ET.Element:
+    """Return the element that states the outcome of a test case. A verdict of None means that it was skipped."""
     if verdict is None:
         child = _element("skipped", message=message)
     elif verdict is Verdict.PASSED:
         child = _element("system-out")
     else:
         child = _element("error" if verdict is Verdict.ERROR else "failure", type=verdict, message=message)
-    child.text = "\n".join(map(_legal, details))
-    element.append(child)
+    child.text = "\n".join(map(_legal, _details(run, message) if run else [message]))
+    return child
+
+
+def _case(classname: str, name: str, seconds: float, outcome: ET.Element) -> ET.Element:
+    element = _element("testcase", classname=classname, name=name, time=f"{seconds:.3f}")
+    element.append(outcome)
     return element
 
 

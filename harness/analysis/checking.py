@@ -183,8 +183,6 @@ def out_of_memory(name: str, error: BaseException) -> CheckResult:
     return inconclusive_result(name, f"not enough memory{f': {error}' if str(error) else ''}")
 
 
-_GROUP = "acked.checkers"
-
 HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
     preconditions.NAME: (
         "Checks that the run tested something: writes were acknowledged, and all faults took effect."
@@ -197,10 +195,10 @@ HARNESS_CHECK_DESCRIPTIONS: Mapping[str, str] = {
 def meaning(checker: str) -> str:
     """Describe a check in one sentence, taken from the checker's docstring. Return "" for an unknown check."""
     # Look up only installed checkers. Any other name may be a file path, and `lookup` would run that file.
-    if checker not in plugins.installed(_GROUP):
+    if checker not in plugins.installed(GROUP):
         return HARNESS_CHECK_DESCRIPTIONS.get(checker, "")
     try:
-        docstring = plugins.lookup(_GROUP, checker).__doc__ or ""
+        docstring = plugins.lookup(GROUP, checker).__doc__ or ""
     except AckedError:
         return ""
     sentence, stop, _ = " ".join(docstring.split("\n\n")[0].split()).partition(". ")

@@ -16,13 +16,13 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.batch import conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
+from harness.batch.retention import attempt_directories
 from harness.batch.suite import PlannedRun, Purpose
 from harness.cli.display import Colored, Display, LiveView
 from harness.history.record import run_directory, run_state
 from harness.history.record.batch_result import TestCaseState
-from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.run_state import RunProgress
-from harness.history.record.summary import AGAIN, RunSummary
+from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text, tables
 from harness.report.summary_text import latency
 from harness.text import clock, duration, plural, share_of
@@ -118,14 +118,8 @@ class BatchProgress:
         return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
 
     def _view(self) -> LiveView:
-        directories = (
-            self.directory / TEST_CASES / (name + again)
-            for name in list(self._running)
-            for again in ("", AGAIN)
-        )
-        return LiveView(
-            screen=[self._count(), *(line for directory in directories for line in brief_status(directory))]
-        )
+        runs = (each for name in list(self._running) for each in attempt_directories(self.directory, name))
+        return LiveView(screen=[self._count(), *(line for each in runs for line in brief_status(each))])
 
 
 def _title(run: RunSummary) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.batch.conclusion import UNSUCCESSFUL
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import (
     Batch,
@@ -103,8 +104,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
     def may_wait(self, test_case: str) -> bool:
         """Return whether a test case may skip a night, given its open findings and its last result."""
-        wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
-        return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
+        return not self.open_seeds(test_case) and self.states.get(test_case) not in UNSUCCESSFUL
 
     def open_seeds(self, test_case: str) -> list[int]:
         """Return the seeds that showed the open findings of a test case."""

@@ -63,37 +63,26 @@ def from_runs(runs: Iterable[RunSummary]) -> Confidence:
     )
 
 
-def by_mode(test_cases: Sequence[RunSummary]) -> Mapping[str, Confidence]:
+def by_mode(runs: Sequence[RunSummary]) -> Mapping[str, Confidence]:
     """Return an estimate for each mode that `acked verify` tested. Different systems are never combined.
 
     Many example scenarios cause permitted losses on purpose, which would distort the estimate. If a mode was also
     tested with fault scenarios, the example scenarios that passed are ignored.
     """
-    systems = Counter(
-        mode
-        for mode, _ in {(test_case.mode, test_case.system) for test_case in test_cases if test_case.system}
-    )
+    systems = Counter(mode for mode, _ in {(run.mode, run.system) for run in runs if run.system})
     groups: dict[str, list[RunSummary]] = {}
-    for test_case in test_cases:
-        label = (
-            f"{test_case.mode} ({test_case.system or 'not started'})"
-            if systems[test_case.mode] > 1
-            else test_case.mode
-        )
-        groups.setdefault(label, []).append(test_case)
+    for run in runs:
+        label = f"{run.mode} ({run.system or 'not started'})" if systems[run.mode] > 1 else run.mode
+        groups.setdefault(label, []).append(run)
     return {mode: _of_mode(group) for mode, group in groups.items()}
 
 
-def _of_mode(test_cases: Sequence[RunSummary]) -> Confidence:
-    if not any(test_case.fault for test_case in test_cases):
-        return from_runs(test_cases)
-    examples = [
-        test_case
-        for test_case in test_cases
-        if test_case.fault is None and test_case.verdict is Verdict.PASSED
-    ]
-    found = from_runs(test_case for test_case in test_cases if test_case not in examples)
-    if losing := [test_case.name for test_case in examples if test_case.lost]:
+def _of_mode(runs: Sequence[RunSummary]) -> Confidence:
+    if not any(run.fault for run in runs):
+        return from_runs(runs)
+    examples = [run for run in runs if run.fault is None and run.verdict is Verdict.PASSED]
+    found = from_runs(run for run in runs if run not in examples)
+    if losing := [run.name for run in examples if run.lost]:
         note = (
             f"The count leaves out the example scenarios, which had permitted losses in {', '.join(losing)}."
         )

@@ -66,16 +66,11 @@ def operation_rows(history: Iterable[Operation], workload: Workload, stopped_ns:
         number = operation.id
         name = f"{number} (the harness)" if operation.process < 0 else f"{number}"
         text = f"→ {name}: {operation.f} {' '.join(map(_argument, operation.args))}"
-        yield Row(at_ns=operation.call_ns, who=CLIENTS, kind="call", text=brief(text), operation=number)
+        call = Row(at_ns=operation.call_ns, who=CLIENTS, kind="call", text=brief(text), operation=number)
+        yield call
         if operation.return_ns is not None:
             text = f"← {number}: {_response(operation, workload)}"
-            yield Row(
-                at_ns=operation.return_ns,
-                who=CLIENTS,
-                kind=str(operation.outcome),
-                text=brief(text),
-                operation=number,
-            )
+            yield replace(call, at_ns=operation.return_ns, kind=str(operation.outcome), text=brief(text))
     yield from _final_reads(final, workload)
 
 
@@ -176,15 +171,10 @@ def fault_rows(injections: Iterable[Injection]) -> Iterator[Row]:
     """Yield a row for the start of each fault injection, and one for its end."""
     for injection in injections:
         what = f"{injection.fault} {', '.join(injection.intended_targets)}".rstrip()
-        yield Row(at_ns=injection.from_ns, who=None, kind="fault", text=what, injection=injection.id)
+        start = Row(at_ns=injection.from_ns, who=None, kind="fault", text=what, injection=injection.id)
+        yield start
         if injection.healing_ns is not None:
-            yield Row(
-                at_ns=injection.healing_ns,
-                who=None,
-                kind="fault",
-                text=f"end of {what}",
-                injection=injection.id,
-            )
+            yield replace(start, at_ns=injection.healing_ns, text=f"end of {what}")
 
 
 T = TypeVar("T")

@@ -6,7 +6,7 @@ from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
-from harness.history.record.summary import FirstAttempt, RunSummary, summarize
+from harness.history.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
 from harness.report import confidence, overview
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
@@ -95,11 +95,8 @@ def finding(result: RunResult) -> Iterator[str]:
 
 def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
     width = max((len(check.checker) for check in checks), default=0)
-    for check in checks:
-        yield (
-            f"  {check.checker:<{width}}  {check.outcome:<14}  "
-            f"{check.summary.removeprefix(f'{NOT_APPLICABLE}: ')}"
-        )
+    for check in map(CheckLine.of, checks):
+        yield f"  {check.checker:<{width}}  {check.outcome:<14}  {check.reason}"
 
 
 def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:

@@ -40,10 +40,8 @@ class Explainer:
     """Explains the runs of one configuration. `cluster` is a fault-free scenario with the effective settings."""
 
     def __init__(self, cluster: Scenario) -> None:
-        system = assembly.system(cluster)
-        assert cluster.config is not None and isinstance(system, ConfigurableSystem), (
-            "only a configurable system has a configuration"
-        )
+        system = _system(cluster)
+        assert cluster.config is not None, "only a configuration can be explained"
         self._cluster, self._system, self._contract = cluster, system, assembly.contract(system)
         self._config: Configuration = cluster.config
         self._with_hidden = tuple(find_risks(cluster))

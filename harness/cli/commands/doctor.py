@@ -62,10 +62,8 @@ def command(*, results: Path, as_json: bool) -> int:
 def examine(results: Path) -> Iterator[Check]:
     """Check the host, and the disk that will contain the directory `results`. This takes a few seconds."""
     yield Check("Python", True, platform.python_version(), needed=True)
-    setpriv, advice = (
-        shutil.which("setpriv"),
-        "needed to stop the runs if Acked is killed: apt-get install util-linux",
-    )
+    setpriv = shutil.which("setpriv")
+    advice = "needed to stop the runs if Acked is killed: apt-get install util-linux"
     yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
         yield from _trial(results)

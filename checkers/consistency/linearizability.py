@@ -383,10 +383,14 @@ class Linearizable(Checker):
         if why := why_not_ordered(run):
             return not_applicable(self.name, why)
         violations: list[_Violation] = []
-        inconclusive_result: dict[str, list[str]] = {}
+        gave_up: dict[str, list[str]] = {}
         checked = unchecked = operations = 0
         for batch in keys(run):
-            budget = _start_budget(run)
+            budget = Budget(
+                started_s=time.monotonic(),
+                time_limit_s=run.limits.time_limit_s,
+                memory_limit_mb=run.limits.memory_limit_mb or SEARCH_MB,
+            )
             for key, accesses in batch.items():
                 if not any(each.observes for each in accesses):
                     continue
@@ -399,14 +403,14 @@ class Linearizable(Checker):
                 try:
                     violations += _check_key(key, model, [_call(each) for each in accesses], budget)
                 except LimitExceeded as limit:
-                    inconclusive_result.setdefault(str(limit), []).append(quoted(key))
+                    gave_up.setdefault(str(limit), []).append(quoted(key))
         unanswered = list(unanswered_transactions(run))
         if not checked and not unanswered:
             return not_applicable(self.name, "no list, set or register was read")
         findings = [_finding(violations, place, checked) for place in range(len(violations))[:MAX_FINDINGS]]
         findings += (
             inconclusive_finding(why, f"keys: {first_few(names, MAX_LISTED)}")
-            for why, names in inconclusive_result.items()
+            for why, names in gave_up.items()
         )
         result = result_of(
             self.name,
@@ -417,14 +421,6 @@ class Linearizable(Checker):
             anomalies=("not-linearizable",) if violations else (),
         )
         return link_to_causes(run, result)
-
-
-def _start_budget(run: RecordedRun) -> Budget:
-    return Budget(
-        started_s=time.monotonic(),
-        time_limit_s=run.limits.time_limit_s,
-        memory_limit_mb=run.limits.memory_limit_mb or SEARCH_MB,
-    )
 
 
 def _call(access: KeyAccess) -> Call:

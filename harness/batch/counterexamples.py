@@ -41,10 +41,17 @@ class ShrinkRequest(Struct, frozen=True, kw_only=True):
 
     def save(self, scenario: Scenario, **more: int | bool) -> None:
         """Save a scenario as the shortest so far. `more` sets other fields of the saved `ShrunkScenario`."""
-        shortest = replace(
-            _measure(scenario, self.key, system=self.subject, test_case=self.test_case), **more
+        calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
+        shortest = ShrunkScenario(
+            key=self.key,
+            system=self.subject,
+            test_case=self.test_case,
+            faults=len(scenario.faults) + scenario.final_power_cut,
+            operations=None if calls is None else len(calls),
+            time_limit_s=scenario.time_limit_s,
+            complete=False,
         )
-        batch_directory.save_shortest(self.batch, shortest, scenario_file.dump(scenario))
+        batch_directory.save_shortest(self.batch, replace(shortest, **more), scenario_file.dump(scenario))
 
     async def shrink(self, maker: Attempts, limit_s: float) -> None:
         """Shrink the finding within `limit_s`. Raises AckedError or OSError if the results cannot be saved."""
@@ -84,19 +91,6 @@ class ShrinkQueue:
             )
             order.save(order.scenario)
             self.orders.append(order)
-
-
-def _measure(scenario: Scenario, key: str, *, system: str, test_case: str) -> ShrunkScenario:
-    calls = scenario.workload_options["calls"] if scenario.workload == shrinker.SCRIPT else None
-    return ShrunkScenario(
-        key=key,
-        system=system,
-        test_case=test_case,
-        faults=len(scenario.faults) + scenario.final_power_cut,
-        operations=None if calls is None else len(calls),
-        time_limit_s=scenario.time_limit_s,
-        complete=False,
-    )
 
 
 class _Trials:

@@ -100,11 +100,6 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
     changes: tuple[NightlyChange, ...]
     known: tuple[KnownOutcome, ...]
 
-    @property
-    def tally(self) -> str:
-        """The totals as a phrase."""
-        return f"{self.lost:,} of {self.writes:,} writes lost over {plural(self.failovers, 'failover')}"
-
 
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
@@ -147,7 +142,8 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
         changes=changes if before.nightly_runs else (),
         known=tuple(_known(entry, nightly_run, after) for entry in nightly_run.record.known),
     )
-    about = f"Nightly run {nightly_run.name}: {result.about}; {result.tally}"
+    tally = f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
+    about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
     return replace(result, about=about, sections=tuple(_sections(result)))
 
 

@@ -145,15 +145,11 @@ def all_test_cases(result: BatchResult) -> Section:
     return Section("All test cases", columns=columns, rows=tuple(rows))
 
 
-def size(shortest: Counterexample) -> str:
-    """Return the size of a counterexample, like "1 fault and 3 operations"."""
-    operations = "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
-    return plural(shortest.faults, "fault") + operations
-
-
 def shrinking(shortest: Counterexample) -> str:
     """Describe the size of a minimized failing scenario, and how often it reproduced the finding."""
-    text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size(shortest)}"
+    size = plural(shortest.faults, "fault")
+    size += "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
+    text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
 

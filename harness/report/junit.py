@@ -28,7 +28,8 @@ _NOT_XML = re.compile("[\ufffe\uffff]")
 
 def of_run(run: RunSummary) -> bytes:
     """Return the report of one run."""
-    outcome = _outcome(None if run.skipped else run.verdict, run.skipped or overview.finding(run), run)
+    message = run.skipped or ". ".join(filter(None, (overview.headline(run), overview.why(run))))
+    outcome = _outcome(None if run.skipped else run.verdict, message, run)
     return _document({"acked run": [_case(run.mode, run.name, run.seconds, outcome)]})
 
 

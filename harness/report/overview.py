@@ -133,11 +133,6 @@ def headline(result: RunSummary) -> str:
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)
 
 
-def finding(result: RunSummary) -> str:
-    """Return the run's headline and the reason for its verdict, on one line."""
-    return ". ".join(filter(None, (headline(result), why(result))))
-
-
 def explanation(cause: RootCause) -> Iterator[str]:
     """Yield the timed events that led to a violation, followed by its consequences."""
     for step in cause.steps:

@@ -95,7 +95,7 @@ def of_run(recording: Recording, result: RunResult, system: System | None) -> Ti
             if op.node is not None and op.return_ns is not None:
                 dropped.setdefault(op.node, []).append(op.return_ns)
         facts = replace(facts, dropped_ns=dropped)
-    return _timeline(history, axis, result.injections, result.causes, facts)
+    return _timeline(history, axis, result, facts)
 
 
 def _axis(
@@ -120,13 +120,8 @@ def _axis(
     )
 
 
-def _timeline(
-    history: History,
-    axis: TimeAxis,
-    injections: Sequence[Injection],
-    causes: Sequence[RootCause],
-    facts: NodeFacts,
-) -> Timeline:
+def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFacts) -> Timeline:
+    injections, causes = result.injections, result.causes
     violations = _rows(history, (cause.lost for cause in causes if cause.verdict is Verdict.FAILED))
     plotted = PlottedOperations.of(history, _rows(history, (cause.lost for cause in causes)), violations)
     of_nodes = {node: lanes.of_node(node, facts, injections, axis.end_ns) for node in facts.names}

@@ -181,9 +181,8 @@ class Scratch:
         remove_abandoned(home)
         self.path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=home))
         self._lock = hold(self.path)
-        _marker(
-            self.path
-        ).touch()  # Lock first: `remove_abandoned` deletes unlocked directories with this file.
+        # Lock first: `remove_abandoned` deletes unlocked directories with this file.
+        _marker(self.path).touch()
 
     def __enter__(self) -> Path:
         return self.path

@@ -75,8 +75,8 @@ class Liveness(Checker):
         if came_back and rescue is None:
             nodes = "all nodes agreed" if run.settled else "all nodes answered"
             return result_of(self.name, f"writes were acknowledged after the last heal, and {nodes}")
-        if (unexpected_exit := _spontaneous_exit(run)) is not None:
-            return self._violation(run, "no-crash", f"not all nodes recovered: {unexpected_exit.description}")
+        if (crash := _spontaneous_exit(run)) is not None:
+            return self._violation(run, "no-crash", f"not all nodes recovered: {crash.description}")
         exemption, events = _why_recovery_is_optional(run), _before_rescue(run)
         why = runbook.reason(_effective_contract(run), run.injections, events, counted=run.counted)
         if exemption is not None and (why is None or not came_back):
@@ -171,12 +171,12 @@ def _may_still_recover(run: RecordedRun) -> str | None:
 
 def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injection]) -> Diagnosis:
     refusing = {event.node for event in run.events if isinstance(event, Damaged)}
-    if unexpected_exit := _spontaneous_exit(run):
-        refusing &= {unexpected_exit.node}
-        title = f"{unexpected_exit.node} exited by itself, and the cluster did not recover in full"
-        sentence = f"At {at(unexpected_exit.at_ns)} {unexpected_exit.description}."
-        faults = [each for each in faults if each.from_ns <= unexpected_exit.at_ns]
-        steps = [decisive(unexpected_exit.at_ns, unexpected_exit.description)]
+    if crash := _spontaneous_exit(run):
+        refusing &= {crash.node}
+        title = f"{crash.node} exited by itself, and the cluster did not recover in full"
+        sentence = f"At {at(crash.at_ns)} {crash.description}."
+        faults = [each for each in faults if each.from_ns <= crash.at_ns]
+        steps = [decisive(crash.at_ns, crash.description)]
     else:
         healed_ns = max((each.until_ns or 0 for each in faults), default=0)
         healed = f"All faults were healed by {at(healed_ns)}" if faults else "No fault affected the cluster"
@@ -232,13 +232,9 @@ def _why_recovery_is_optional(run: RecordedRun) -> str | None:
 def _spontaneous_exit(run: RecordedRun) -> UnexpectedExit | None:
     """Return the first process that certainly exited by itself on a node without a disk fault, or None."""
     faulty_disks = affected_nodes(run.injections, (*DESTROYS_DATA, Effect.DISK_FAILED))
-    for unexpected_exit in run.unexpected_exits:
-        if (
-            not run.external_kills_possible
-            and unexpected_exit.status > 0
-            and unexpected_exit.node not in faulty_disks
-        ):
-            return unexpected_exit
+    for crash in run.unexpected_exits:
+        if not run.external_kills_possible and crash.status > 0 and crash.node not in faulty_disks:
+            return crash
     return None
 
 

@@ -72,30 +72,22 @@ class LossClassifier:
             yield from self._classify(rows)
             return
         rows = tuple(rows)
-        for lost, assume_all_effects in zip(self._classify(rows), self._at_worst.classify(rows), strict=True):
-            yield replace(
-                lost,
-                classification=self._allow_for_unknown_effects(
-                    lost.classification, assume_all_effects.classification
-                ),
-            )
+        for lost, worst in zip(self._classify(rows), self._at_worst.classify(rows), strict=True):
+            found = self._allow_for_unknown_effects(lost.classification, worst.classification)
+            yield LostElement(lost.write, found)
 
     def classify_trace(self, trace: WriteTrace) -> Classification:
         """Classify a write whose epoch and log offset are unknown."""
         found = self._classify_black_box(trace)
-        return (
-            self._allow_for_unknown_effects(found, self._at_worst.classify_trace(trace))
-            if self._at_worst
-            else found
-        )
+        if self._at_worst is None:
+            return found
+        return self._allow_for_unknown_effects(found, self._at_worst.classify_trace(trace))
 
-    def _allow_for_unknown_effects(
-        self, found: Classification, assume_all_effects: Classification
-    ) -> Classification:
+    def _allow_for_unknown_effects(self, found: Classification, worst: Classification) -> Classification:
         if (
             self._why_inconclusive
             and found.status is LossStatus.FORBIDDEN
-            and assume_all_effects.status is not found.status
+            and worst.status is not found.status
         ):
             return found.with_status(LossStatus.UNPROVED, self._why_inconclusive)
         return found
@@ -137,11 +129,9 @@ class LossClassifier:
                 f"{kept.node} had the write until the power cut that ended the run, which must not lose writes"
             )
         if found.status is LossStatus.FORBIDDEN and (
-            nodes_with_faked_flushes := facts.nodes_with_faked_flushes(since_ns=loss.call_ns)
+            lying := facts.nodes_with_faked_flushes(since_ns=loss.call_ns)
         ):
-            found = unproved(
-                f"the disks of {names(nodes_with_faked_flushes)} lied about flushes, and may have lost the write"
-            )
+            found = unproved(f"the disks of {names(lying)} lied about flushes, and may have lost the write")
         found = self._allow_for_forced_promotion(found, trace)
         until_ns = min(loss.horizon_ns, facts.run.stopped_ns)
         causes = suspect_injections(
@@ -183,9 +173,7 @@ class LossClassifier:
                     until_ns = reported.election.at_ns + self._facts.tolerance_ns
                     reported = reclassify(self._facts, write, reported, until_ns)
                 trace = WriteTrace.of(write, self._facts.contract)
-                yield LostElement(
-                    write=write, classification=self._allow_for_forced_promotion(reported, trace)
-                )
+                yield LostElement(write, self._allow_for_forced_promotion(reported, trace))
 
 
 _AFTER_A_FAILOVER = (Permit.FAILOVER_SUFFIX, Permit.OPERATOR_PROMOTED_NON_HOLDER)

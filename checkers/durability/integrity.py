@@ -104,12 +104,10 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_Damage]:
             f"the final state of {facts.run.final_primary} shows it",
         )
         yield _Damage(finding, write.key, write, f"{write.element}, {although}")
-    for (key, value), read_summary in facts.run.derived(AnomalousReads).refused.items():
+    for (key, value), read in facts.run.derived(AnomalousReads).refused.items():
         if value not in ledger.final.get(key, ()):
-            finding = violation(f"{key}={value} was refused, but a read returned it", str(read_summary))
-            yield _Damage(
-                finding, key, facts.write_of(key, value), f"{key}={value}, {although}", read_summary
-            )
+            finding = violation(f"{key}={value} was refused, but a read returned it", str(read))
+            yield _Damage(finding, key, facts.write_of(key, value), f"{key}={value}, {although}", read)
 
 
 def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
@@ -118,19 +116,17 @@ def _find_unwritten_values(facts: RunFacts) -> Iterator[_Damage]:
         yield _Damage(finding, key, None, f"{key}={value}, which no client wrote")
     seen = facts.run.derived(AnomalousReads)
     written = facts.ledger.absent() if seen.absent else {}
-    for (key, value), read_summary in seen.absent.items():
+    for (key, value), read in seen.absent.items():
         if (key, value) not in written:
-            finding = violation(f"{key}={value} was read, but nobody wrote it", str(read_summary))
-            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", read_summary)
+            finding = violation(f"{key}={value} was read, but nobody wrote it", str(read))
+            yield _Damage(finding, key, None, f"{key}={value}, which no client wrote", read)
 
 
 def _find_duplicates(facts: RunFacts) -> Iterator[_Damage]:
-    for (key, value), read_summary in facts.run.derived(AnomalousReads).repeated.items():
-        finding = violation(
-            f"{key}={value} was written once, and is in its list more than once", str(read_summary)
-        )
+    for (key, value), read in facts.run.derived(AnomalousReads).repeated.items():
+        finding = violation(f"{key}={value} was written once, and is in its list more than once", str(read))
         what = f"{key}={value} more than once, although a client had written it only once"
-        yield _Damage(finding, key, facts.write_of(key, value), what, read_summary)
+        yield _Damage(finding, key, facts.write_of(key, value), what, read)
 
 
 def _find_partial_writes(facts: RunFacts) -> Iterator[_Damage]:

@@ -140,9 +140,7 @@ class _DurableLog:
             sentence=f"At {at(event.at_ns)} {self._node} could not use its own files: {event.reason}.",
             follows=(f"copies/ack/{kind}",) if kind else (),
         )
-        undamaged = self._sealed and all(
-            unexpected_exit_ns > event.at_ns for unexpected_exit_ns in self._unexpected_exits_ns
-        )
+        undamaged = self._sealed and all(at_ns > event.at_ns for at_ns in self._unexpected_exits_ns)
         return Finding(
             verdict=Verdict.FAILED if undamaged else Verdict.INCONCLUSIVE,
             title=diagnosis.title,

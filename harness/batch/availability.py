@@ -177,8 +177,8 @@ class _MachineTrial:
             return next(map(str, reasons), None)
         system = assembly.system(subject)
         plan = [(step, assembly.fault(step, system)) for step in subject.faults]
-        apply_fallbacks = capabilities.apply_fallbacks(plan, cluster=cluster, system=system)
-        return capabilities.lacking(apply_fallbacks, cluster=cluster, system=system)
+        chosen = capabilities.apply_fallbacks(plan, cluster=cluster, system=system)
+        return capabilities.lacking(chosen, cluster=cluster, system=system)
 
     async def _start(self, scenario: Scenario | None) -> str | None:
         """Start the machines and set up the system. Return an error message, or None on success."""

@@ -166,18 +166,18 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
     exit_code: int
 
 
-def side_by_side(test_cases: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
+def side_by_side(runs: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
     """Return the test cases that ran on several backends, keyed by title and then by backend."""
     found: dict[str, dict[str, RunSummary]] = {}
-    for test_case in test_cases:
-        found.setdefault(test_case.title, {})[test_case.backend] = test_case
+    for run in runs:
+        found.setdefault(run.title, {})[run.backend] = run
     return {title: by_backend for title, by_backend in found.items() if len(by_backend) > 1}
 
 
-def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
+def compared_backends(runs: Sequence[RunSummary]) -> tuple[str, ...]:
     """Return the backends that appear in `side_by_side`, in order."""
     return tuple(
-        dict.fromkeys(backend for by_backend in side_by_side(test_cases).values() for backend in by_backend)
+        dict.fromkeys(backend for by_backend in side_by_side(runs).values() for backend in by_backend)
     )
 
 

@@ -149,11 +149,9 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
             rest, levels = np.divmod(keys, 1 << _LEVEL_BITS)
             slices, kinds = np.divmod(rest, 1 << _SERIES_BITS)
             columns = np.stack((np.diff(slices, prepend=0), kinds, levels, counts)).astype("<u4")
-            format_ids = zlib.compress(
-                columns.view(np.uint8).reshape(4, -1, 4).transpose(0, 2, 1).tobytes(), 5
-            )
-            if len(format_ids) <= MOST_COUNT_BYTES:
-                return first * slice_ns, slice_ns, format_ids
+            packed = zlib.compress(columns.view(np.uint8).reshape(4, -1, 4).transpose(0, 2, 1).tobytes(), 5)
+            if len(packed) <= MOST_COUNT_BYTES:
+                return first * slice_ns, slice_ns, packed
         slice_ns *= 10
 
 

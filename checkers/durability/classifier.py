@@ -228,5 +228,5 @@ def _undisturbed(facts: RunFacts, switchover: Injection, since_ns: int, until_ns
         and not switchover.spared
         and leaders.issubset(switchover.targets)
         and all(each.effects == (Effect.SLOWED,) for each in active)
-        and not any(since_ns <= unexpected_exit.at_ns <= until_ns for unexpected_exit in run.unexpected_exits)
+        and not any(since_ns <= each.at_ns <= until_ns for each in run.unexpected_exits)
     )

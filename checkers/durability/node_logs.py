@@ -90,9 +90,7 @@ class _DurableLog:
         self._injections = [injection for injection in run.injections if node in injection.targets]
         self._sealed = run.sealed or not run.external_kills_possible
         self._unexpected_exits_ns = [
-            unexpected_exit.at_ns
-            for unexpected_exit in run.unexpected_exits
-            if run.external_kills_possible and unexpected_exit.node == node
+            each.at_ns for each in run.unexpected_exits if run.external_kills_possible and each.node == node
         ]
         self._identity: str | None = None
         self._ranges: list[tuple[int, int, int, int]] = []
@@ -215,15 +213,13 @@ class Truncation(Checker):
         truncations = [event for event in run.events if isinstance(event, Truncated)]
         if not truncations:
             return not_applicable(self.name, "no node reported that it truncated its log")
-        if all(truncation.follows is None for truncation in truncations):
+        if all(each.follows is None for each in truncations):
             return not_applicable(
                 self.name, "nodes that truncate their logs do not report which primary they follow"
             )
         facts = RunFacts(run)
         findings = [
-            finding
-            for truncation in truncations
-            if (finding := _check_truncation(facts, truncation)) is not None
+            finding for each in truncations if (finding := _check_truncation(facts, each)) is not None
         ]
         findings.sort(key=lambda finding: finding.verdict is not Verdict.FAILED)
         wrong = sum(finding.verdict is Verdict.FAILED for finding in findings)

@@ -135,11 +135,7 @@ def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozense
 
 def crashed_nodes(run: RecordedRun, since_ns: int, until_ns: int) -> frozenset[str]:
     """Return the nodes that may have lost data in an interval because a process ended or a disk failed."""
-    found = {
-        unexpected_exit.node
-        for unexpected_exit in run.unexpected_exits
-        if since_ns <= unexpected_exit.at_ns <= until_ns
-    }
+    found = {each.node for each in run.unexpected_exits if since_ns <= each.at_ns <= until_ns}
     for injection in active_injections(run.injections, since_ns=since_ns, until_ns=until_ns):
         sudden = injection.has_effect(
             Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST, Effect.DISK_LOST

@@ -123,10 +123,7 @@ def read(directory: Path) -> Batch:
     )
     return known_bad.apply_known_bad_results(
         batch,
-        {
-            test_case.name: (test_case.scenario, test_case.system, test_case.backend)
-            for test_case in record.test_cases
-        },
+        {each.name: (each.scenario, each.system, each.backend) for each in record.test_cases},
     )
 
 
@@ -176,7 +173,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
     """Count the distinct runs, ignoring any whose test case is not part of the batch."""
-    planned = {test_case.name for test_case in record.test_cases}
+    planned = {each.name for each in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})
 

@@ -59,11 +59,7 @@ def conclude_batch(
     """Return the result of a batch. It has the worst verdict of its test cases, and cannot pass if it has gaps."""
     record, gaps = batch.record, (*_gaps(batch), *gaps)
     left_out = TestCaseState.SKIPPED if record.allow_skipped else None
-    verdicts = [
-        test_case.state.verdict
-        for test_case in test_cases
-        if test_case.state.counts and test_case.state is not left_out
-    ]
+    verdicts = [each.state.verdict for each in test_cases if each.state.counts and each.state is not left_out]
     verdicts += [Verdict.INCONCLUSIVE] * bool(gaps) + [Verdict.ERROR] * bool(batch.failure)
     seconds, budget_s, resumed = record.spent_s, record.budget_s, record.starts - 1
     about = f"{plural(len(batch.runs), 'run')} in {clock(seconds)}"
@@ -176,24 +172,18 @@ def gaps_if_nothing_tested(
 
     `fault_scenarios` maps the name of each test case to its fault scenario.
     """
-    if all(fault_scenarios.get(test_case.name) == PROBE for test_case in test_cases):
+    if all(fault_scenarios.get(each.name) == PROBE for each in test_cases):
         states = {copy.state for each in measurements(test_cases) for copy in each.copies}
         return ["the probe cannot stall any copy on this backend"] if states == {"impossible"} else []
     asked = {
-        test_case.state
-        for test_case in test_cases
-        if fault_scenarios.get(test_case.name) not in (None, *WITHOUT_FAULTS)
+        each.state for each in test_cases if fault_scenarios.get(each.name) not in (None, *WITHOUT_FAULTS)
     }
     return ["no fault scenario is applicable"] if asked == {TestCaseState.INAPPLICABLE} else []
 
 
 def measurements(test_cases: Sequence[TestCaseResult]) -> list[Measurement]:
     """Return what the probes among these test cases have measured."""
-    return [
-        test_case.example.measurement
-        for test_case in test_cases
-        if test_case.example and test_case.example.measurement
-    ]
+    return [each.example.measurement for each in test_cases if each.example and each.example.measurement]
 
 
 def _findings(batch: Batch) -> Iterator[BatchFinding]:
@@ -250,11 +240,7 @@ def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
 def save(result: BatchResult) -> str | None:
     """Copy the scenarios of unsuccessful runs into a subdirectory. Return its name, or None if there are none."""
     directory = Path(result.directory)
-    test_cases = {
-        test_case.name: test_case.example
-        for test_case in result.test_cases
-        if test_case.state in UNSUCCESSFUL
-    }
+    test_cases = {each.name: each.example for each in result.test_cases if each.state in UNSUCCESSFUL}
     examples = (
         *test_cases.values(),
         *(each.example for each in result.findings if test_cases.keys() & each.test_cases),

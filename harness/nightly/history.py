@@ -116,7 +116,7 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
     facts = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,
-        planned={test_case.name: test_case.system for test_case in nightly_run.record.test_cases},
+        planned={each.name: each.system for each in nightly_run.record.test_cases},
         known=nightly_run.record.known,
         damaged=nightly_run.damaged,
         shortest=tuple((nightly_run.name, each) for each in nightly_run.shortest),

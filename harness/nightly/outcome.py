@@ -106,8 +106,7 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     after = before.then(history_of(nightly_run))
     runs = by_test_case(nightly_run.runs)
     test_cases = [
-        _test_case(test_case, runs[test_case.name], nightly_run, after)
-        for test_case in nightly_run.record.test_cases
+        _test_case(each, runs[each.name], nightly_run, after) for each in nightly_run.record.test_cases
     ]
     test_cases = list(_with_waiting(test_cases, before))
     gaps = (
@@ -174,9 +173,7 @@ def _test_case(
 def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory) -> Iterator[TestCaseOutcome]:
     """Mark a test case as WAITING if its plan entry sets `rotate` and other test cases ran instead."""
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
-    turning = {
-        test_case.rotation for test_case in test_cases if test_case.runs and test_case.state not in unmade
-    } - {None}
+    turning = {each.rotation for each in test_cases if each.runs and each.state not in unmade} - {None}
     for test_case in test_cases:
         waits = not test_case.runs and test_case.rotation in turning and before.may_wait(test_case.name)
         yield (
@@ -188,17 +185,17 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
     """Yield a gap for each test case that passed, but did not rerun a seed that failed on an earlier night."""
-    passing = {test_case.name for test_case in test_cases if test_case.state.verdict is Verdict.PASSED}
+    passing = {each.name for each in test_cases if each.state.verdict is Verdict.PASSED}
     for (test_case, key), each in after.unresolved().items():
         if test_case in passing:
             yield f"seed {each.seed} of {test_case} failed earlier with {key}, and was not rerun"
 
 
 def _untested_systems(nightly_run: Batch, test_cases: Sequence[TestCaseOutcome]) -> Iterator[str]:
-    scenarios = {test_case.name: test_case.scenario for test_case in nightly_run.record.test_cases}
-    for system in dict.fromkeys(test_case.group for test_case in test_cases):
+    scenarios = {each.name: each.scenario for each in nightly_run.record.test_cases}
+    for system in dict.fromkeys(each.group for each in test_cases):
         for gap in conclusion.gaps_if_nothing_tested(
-            scenarios, [test_case for test_case in test_cases if test_case.group == system]
+            scenarios, [each for each in test_cases if each.group == system]
         ):
             yield f"{system}: {gap}"
 
@@ -216,7 +213,7 @@ def _findings(nightly_run: Batch, after: NightlyHistory) -> Iterator[NightlyFind
         shortest = conclusion.describe_shortest(saved, nightly_run.directory, place) if saved else None
         finding = conclusion.describe_finding(system, found, shortest)
         since = min(
-            (after.open[test_case, key].since for test_case in finding.test_cases),
+            (after.open[each, key].since for each in finding.test_cases),
             key=after.nightly_runs.index,
         )
         notes = [f"It was first seen in the nightly run {since}."]
@@ -282,10 +279,7 @@ def _changes(
                 f"In {name}, acknowledgements now wait for {copy} on {plural(count, 'node')}, not {earlier}."
             )
             yield NightlyChange("measurement", name, sentence)
-    builds = {
-        (test_case.group, before.builds.get(test_case.name), test_case.build): None
-        for test_case in test_cases
-    }
+    builds = {(each.group, before.builds.get(each.name), each.build): None for each in test_cases}
     for subject, old, build in (*builds, ("acked", f"Acked {before.harness}", f"Acked {after.harness}")):
         if old and build and old != build:
             yield NightlyChange("version", subject, f"{old} is now {build}.")
@@ -322,15 +316,11 @@ def _sections(result: NightlyResult) -> Iterator[Section]:
     yield Section(
         "Known findings that did not occur", tuple(f"{k.finding} ({k.issue}) {k.state}." for k in absent)
     )
-    ages = Counter(
-        test_case.last_ran for test_case in result.test_cases if test_case.state is TestCaseState.WAITING
-    )
+    ages = Counter(each.last_ran for each in result.test_cases if each.state is TestCaseState.WAITING)
     waiting = (f"{plural(count, 'test case')}: {age}" for age, count in sorted(ages.items()))
     yield Section("Test cases deferred to a later nightly run", tuple(waiting))
     missed = (
-        test_case
-        for test_case in result.test_cases
-        if test_case.missed_seeds and test_case.state.verdict is Verdict.PASSED
+        each for each in result.test_cases if each.missed_seeds and each.state.verdict is Verdict.PASSED
     )
     seeds = (f"{test_case.name}: {', '.join(map(str, test_case.missed_seeds))}" for test_case in missed)
     yield Section("Fixed seeds that did not run", tuple(seeds))

@@ -86,8 +86,7 @@ class NightlySchedule:
         self, test_cases: Iterable[PlannedTestCase], nightly_run: str, earlier: NightlyHistory
     ) -> None:
         self._accounts = {
-            test_case.name: _Usage(test_case, nightly_run, earlier)
-            for test_case in _in_order(list(test_cases), earlier)
+            each.name: _Usage(each, nightly_run, earlier) for each in _in_order(list(test_cases), earlier)
         }
 
     def next(self, left_s: float, busy: Collection[str] = ()) -> NextRun | None:
@@ -159,8 +158,8 @@ class NightlySuite:
 
     def __init__(self, plan: NightlyPlan, nightly_run: Batch, earlier: NightlyHistory) -> None:
         self._plan, self._earlier = plan, earlier
-        self._test_cases = {test_case.name: test_case for test_case in plan.test_cases}
-        self.scenarios = [test_case.scenario for test_case in self._test_cases.values()]
+        self._test_cases = {each.name: each for each in plan.test_cases}
+        self.scenarios = [each.scenario for each in self._test_cases.values()]
         self._schedule = NightlySchedule(self._test_cases.values(), nightly_run.directory.name, earlier)
         self._begun = list(dict.fromkeys(self._begun_in(nightly_run)))
 

@@ -57,6 +57,6 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         info=info,
         addresses=addresses,
         directories={run.name: run.directory for run in examples},
-        states={test_case.name: test_case.state for test_case in result.test_cases},
+        states={each.name: each.state for each in result.test_cases},
         commands=commands,
     )

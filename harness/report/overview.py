@@ -34,8 +34,8 @@ _WHAT_HAPPENED = {
 
 def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
     """Return a phrase such as "62 of 63 kept their guarantee". `what` is an optional noun, such as "run"."""
-    test_cases = [test_case for test_case in test_cases if test_case.state is not TestCaseState.INAPPLICABLE]
-    passed = sum(test_case.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for test_case in test_cases)
+    test_cases = [each for each in test_cases if each.state is not TestCaseState.INAPPLICABLE]
+    passed = sum(each.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for each in test_cases)
     total = plural(len(test_cases), what) if what else len(test_cases)
     return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} guarantee"
 
@@ -73,7 +73,7 @@ def _only_unexpected(test_case: TestCaseResult) -> bool:
 
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     """Return each test case's representative run, if it has one, renamed after the test case."""
-    return [replace(test_case.example, name=test_case.name) for test_case in test_cases if test_case.example]
+    return [replace(each.example, name=each.name) for each in test_cases if each.example]
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:

@@ -148,9 +148,7 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     # A server is expected to exit after a disk error.
     broken = affected_nodes(result.injections, [Effect.DISK_FAILED])
     unexpected_exits = tuple(
-        unexpected_exit
-        for unexpected_exit in result.unexpected_exits
-        if unexpected_exit.node not in broken or unexpected_exit.status < 0
+        each for each in result.unexpected_exits if each.node not in broken or each.status < 0
     )
     fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
     fields.update(only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits)

@@ -107,18 +107,13 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     """Return the lane of a node."""
     samples = [sample for sample in facts.samples if sample.node == node]
     reported = [event for event in facts.reported if event.node == node]
-    unexpected_exits = [
-        unexpected_exit for unexpected_exit in facts.unexpected_exits if unexpected_exit.node == node
-    ]
+    unexpected_exits = [each for each in facts.unexpected_exits if each.node == node]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
     lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
     conditions = [*_fault_periods(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
-        conditions += (
-            TrackSpan(unexpected_exit.at_ns, unexpected_exit.at_ns, DOWN, "down (died)")
-            for unexpected_exit in unexpected_exits
-        )
+        conditions += (TrackSpan(each.at_ns, each.at_ns, DOWN, "down (died)") for each in unexpected_exits)
         conditions = [_until_restart(each, starts, end_ns) for each in conditions]
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
@@ -133,10 +128,7 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     moments = [
         *_reported(reported),
         *(_moment(at_ns, f"{node} {text}", severe=True) for at_ns, text in rejoins),
-        *(
-            _moment(unexpected_exit.at_ns, unexpected_exit.description, severe=True)
-            for unexpected_exit in unexpected_exits
-        ),
+        *(_moment(each.at_ns, each.description, severe=True) for each in unexpected_exits),
     ]
     return Track(
         kind="node",

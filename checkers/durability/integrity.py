@@ -261,11 +261,7 @@ class Integrity(Checker):
         damaged = {node: each for node, each in run.inspections.items() if each.damage}
         if not damaged:
             return result_of(self.name, f"{tools} found no damage on {names(run.inspections)}")
-        damaged_disks = [
-            node
-            for node in runbook.affected_nodes(run.injections, UNRELIABLE_DISK)
-            if node in run.contract.nodes
-        ]
+        damaged_disks = set(runbook.affected_nodes(run.injections, UNRELIABLE_DISK)) & set(run.contract.nodes)
         permitted_cause = (
             f"a fault damaged the disk of {names(damaged_disks)}" if damaged_disks else checker.why(run)
         )

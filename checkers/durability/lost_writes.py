@@ -99,16 +99,12 @@ def _find_reused_epochs(facts: RunFacts) -> Iterator[Finding]:
     for first, second in facts.lineage.rivals:
         forgetful = facts.nodes_with_faked_flushes(since_ns=0, until_ns=second.at_ns + facts.tolerance_ns)
         title = f"epoch {first.epoch} had two primaries, {first.node} and {second.node}"
-        permitted_cause = (
-            f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
-        )
-        yield (
-            inconclusive_finding(title, permitted_cause)
-            if forgetful
-            else violation(
-                title, diagnosis=_diagnose_reused_epoch(facts, title, first, second, "two-primaries")
-            )
-        )
+        if forgetful:
+            why = f"the disks of {names(forgetful)} may have lost a vote, because they lied about flushes"
+            yield inconclusive_finding(title, why)
+        else:
+            diagnosis = _diagnose_reused_epoch(facts, title, first, second, "two-primaries")
+            yield violation(title, diagnosis=diagnosis)
 
 
 def _diagnose_reused_epoch(

@@ -197,11 +197,8 @@ def _heal_findings(injection: Injection) -> Iterator[Finding]:
 
 
 def _label(injection: Injection) -> str:
-    return (
-        f"{injection.fault} on {', '.join(injection.intended_targets)}"
-        if injection.intended_targets
-        else injection.fault
-    )
+    nodes = ", ".join(injection.intended_targets)
+    return f"{injection.fault} on {nodes}" if nodes else injection.fault
 
 
 def _missed(evidence_items: Sequence[Evidence]) -> tuple[str, ...]:

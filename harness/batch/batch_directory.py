@@ -121,10 +121,8 @@ def read(directory: Path) -> Batch:
         shortest=tuple(_records(directory, f"{SHORTEST}/*.json", ShrunkScenario, damaged)),
         damaged=tuple(damaged),
     )
-    return known_bad.apply_known_bad_results(
-        batch,
-        {each.name: (each.scenario, each.system, each.backend) for each in record.test_cases},
-    )
+    groups = {each.name: (each.scenario, each.system, each.backend) for each in record.test_cases}
+    return known_bad.apply_known_bad_results(batch, groups)
 
 
 def save_record(directory: Path, record: BatchRecord) -> None:

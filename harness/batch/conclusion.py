@@ -225,12 +225,8 @@ def _mixed_builds(batch: Batch) -> Iterator[str]:
 
 def _warnings(runs: Iterable[JournalEntry]) -> Iterator[str]:
     test_cases = defaultdict(list)
-    for run in runs:
-        for text in (
-            (*run.summary.warnings, *describe_unexpected_exits(run.summary.unexpected_exits))
-            if run.summary.directory
-            else ()
-        ):
+    for run in (each for each in runs if each.summary.directory):
+        for text in (*run.summary.warnings, *describe_unexpected_exits(run.summary.unexpected_exits)):
             test_cases[text].append(run.test_case)
     for text, names in sorted(test_cases.items(), key=lambda each: -len(each[1])):
         where = names[0] if len(set(names)) == 1 else plural(len(set(names)), "test case")

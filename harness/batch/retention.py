@@ -161,13 +161,11 @@ class Pruner:
 
     def _add_run(self, directory: Path, run: JournalEntry) -> None:
         failure = " ".join((run.test_case, *sorted(cause.key for cause in violations(run))))
-        for path in attempt_directories(
-            directory, Path(run.summary.directory or "").name.removesuffix(AGAIN)
-        ):
+        name = Path(run.summary.directory or "").name.removesuffix(AGAIN)
+        for path in attempt_directories(directory, name):
             if run.summary.directory and path.is_dir() and not path.is_symlink():
-                self._add(
-                    path, run.started, failure, only_known=state_of([run], self._known) is TestCaseState.KNOWN
-                )
+                known = state_of([run], self._known) is TestCaseState.KNOWN
+                self._add(path, run.started, failure, only_known=known)
 
     def _add(self, path: Path, started: datetime, failure: str = "", *, only_known: bool = False) -> None:
         name, run = self._name(path), describe(path, started)

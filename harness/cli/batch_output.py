@@ -183,10 +183,8 @@ def _finding(finding: BatchFinding) -> Iterator[_Field]:
     yield "result", finding.title
     yield "why", finding.sentence
     names = overview.first_names(finding.test_cases)
-    yield (
-        "seen",
-        " ".join((f"{batch_text.describe_occurrences(finding)}. Test cases: {names}.", *finding.notes)),
-    )
+    seen = f"{batch_text.describe_occurrences(finding)}. Test cases: {names}."
+    yield "seen", " ".join((seen, *finding.notes))
     yield "key", finding.key
 
 
@@ -231,15 +229,9 @@ def _details(result: BatchResult) -> Iterator[Section]:
     yield from batch_text.tables(result)
     yield from (each for each in result.sections if each.detail or each.rows)
     yield overview.waits(result)
-    runs = overview.examples(result.test_cases)
-    yield Section(
-        "Retries",
-        tuple(
-            f"{run.name}: {summary_text.first_attempt(run.first_attempt)}"
-            for run in runs
-            if run.first_attempt
-        ),
-    )
+    attempts = {run.name: run.first_attempt for run in overview.examples(result.test_cases)}
+    retries = (f"{name}: {summary_text.first_attempt(first)}" for name, first in attempts.items() if first)
+    yield Section("Retries", tuple(retries))
     yield Section(batch_text.ANSWER, result.answer.sentences if result.answer else ())
     yield Section("Summary", (result.headline, result.about))
 

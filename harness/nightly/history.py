@@ -78,17 +78,14 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             at = new.system, new.key
             if at in wanted and (at not in shortest or new.complete or new.size <= shortest[at][1].size):
                 shortest[at] = home, new
+        lost = {name: permitted and self.lost.get(name, True) for name, permitted in nightly_run.lost.items()}
         return replace(
             nightly_run,
             nightly_runs=self.nightly_runs + nightly_run.nightly_runs,
             tested_at=self.tested_at | nightly_run.tested_at,
             states=self.states | nightly_run.states,
             builds=self.builds | nightly_run.builds,
-            lost=self.lost
-            | {
-                test_case: each and self.lost.get(test_case, True)
-                for test_case, each in nightly_run.lost.items()
-            },
+            lost=self.lost | lost,
             measured=self.measured | nightly_run.measured,
             open=found,
             shortest=tuple(shortest.values()),

@@ -16,6 +16,7 @@ from harness.batch import conclusion
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import (
     Batch,
+    BatchRecord,
     JournalEntry,
     NightlyTestCase,
     by_test_case,
@@ -104,10 +105,8 @@ class NightlyResult(BatchResult, frozen=True, kw_only=True):
 def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     """Return the result of a nightly run. `before` is the combined history of the earlier nightly runs."""
     after = before.then(history_of(nightly_run))
-    runs = by_test_case(nightly_run.runs)
-    test_cases = [
-        _test_case(each, runs[each.name], nightly_run, after) for each in nightly_run.record.test_cases
-    ]
+    record, runs = nightly_run.record, by_test_case(nightly_run.runs)
+    test_cases = [_test_case(each, runs[each.name], record, after) for each in record.test_cases]
     test_cases = list(_with_waiting(test_cases, before))
     gaps = (
         *_not_repeated(test_cases, after),
@@ -131,15 +130,15 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
     result = NightlyResult(
         **asdict(replace(common, findings=tuple(findings), confidence=sure, damaged=damaged)),
         nightly_run=nightly_run.name,
-        plan=nightly_run.record.plan,
-        harness=nightly_run.record.harness,
-        started=nightly_run.record.started,
+        plan=record.plan,
+        harness=record.harness,
+        started=record.started,
         writes=sum(each.writes for each in sure.values()),
         lost=sum(each.lost for each in sure.values()),
         failovers=sum(each.failovers for each in sure.values()),
         previous=before.nightly_runs[-1] if before.nightly_runs else None,
         changes=changes if before.nightly_runs else (),
-        known=tuple(_known(entry, nightly_run, after) for entry in nightly_run.record.known),
+        known=tuple(_known(entry, nightly_run, after) for entry in record.known),
     )
     tally = f"{result.lost:,} of {result.writes:,} writes lost over {plural(result.failovers, 'failover')}"
     about = f"Nightly run {nightly_run.name}: {result.about}; {tally}"
@@ -147,26 +146,16 @@ def conclude(nightly_run: Batch, before: NightlyHistory) -> NightlyResult:
 
 
 def _test_case(
-    test_case: NightlyTestCase, runs: Sequence[JournalEntry], nightly_run: Batch, after: NightlyHistory
+    test_case: NightlyTestCase, runs: Sequence[JournalEntry], record: BatchRecord, after: NightlyHistory
 ) -> TestCaseOutcome:
-    seeds = {run.summary.seed for run in runs}
-    fixed = (
-        ()
-        if any(run.expects_violation for run in runs)
-        else nightly_run.record.fixed_seeds.get(test_case.name, ())
-    )
+    name, seeds = test_case.name, {run.summary.seed for run in runs}
+    fixed = () if any(run.expects_violation for run in runs) else record.fixed_seeds.get(name, ())
     return TestCaseOutcome(
-        **asdict(
-            conclusion.conclude_test_case(
-                test_case.name, runs, nightly_run.record.known, group=test_case.system
-            )
-        ),
+        **asdict(conclusion.conclude_test_case(name, runs, record.known, group=test_case.system)),
         rotation=test_case.rotation,
-        last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(test_case.name)) else None,
+        last_run=datetime.fromtimestamp(at, UTC) if (at := after.tested_at.get(name)) else None,
         missed_seeds=tuple(seed for seed in fixed if seed not in seeds),
-        build=after.builds[test_case.name]
-        if any(is_conclusive(run) or violations(run) for run in runs)
-        else "",
+        build=after.builds[name] if any(is_conclusive(run) or violations(run) for run in runs) else "",
     )
 
 
@@ -175,12 +164,11 @@ def _with_waiting(test_cases: Sequence[TestCaseOutcome], before: NightlyHistory)
     unmade = (TestCaseState.SKIPPED, TestCaseState.INAPPLICABLE)
     turning = {each.rotation for each in test_cases if each.runs and each.state not in unmade} - {None}
     for test_case in test_cases:
-        waits = not test_case.runs and test_case.rotation in turning and before.may_wait(test_case.name)
-        yield (
-            replace(test_case, state=TestCaseState.WAITING, headline=f"the test case {test_case.last_ran}")
-            if waits
-            else test_case
-        )
+        if not test_case.runs and test_case.rotation in turning and before.may_wait(test_case.name):
+            headline = f"the test case {test_case.last_ran}"
+            yield replace(test_case, state=TestCaseState.WAITING, headline=headline)
+        else:
+            yield test_case
 
 
 def _not_repeated(test_cases: Sequence[TestCaseOutcome], after: NightlyHistory) -> Iterator[str]:
@@ -236,11 +224,8 @@ def _known(entry: KnownFinding, nightly_run: Batch, after: NightlyHistory) -> Kn
     still_open = any(
         test_case in test_cases and entry_for([entry], key, test_case) for test_case, key in after.open
     )
-    tested = (
-        test_cases
-        and test_cases <= {run.test_case for run in nightly_run.runs if is_conclusive(run)}
-        and not still_open
-    )
+    conclusive = {run.test_case for run in nightly_run.runs if is_conclusive(run)}
+    tested = test_cases and test_cases <= conclusive and not still_open
     return KnownOutcome(**asdict(entry), state="no longer occurs" if tested else "was not tested")
 
 
@@ -284,21 +269,16 @@ def _changes(
         if old and build and old != build:
             yield NightlyChange("version", subject, f"{old} is now {build}.")
     for test_case in test_cases:
-        was = before.states.get(
-            test_case.name, TestCaseState.WAITING if test_case.rotation else TestCaseState.NOT_RUN
+        name, state = test_case.name, test_case.state
+        was = before.states.get(name, TestCaseState.WAITING if test_case.rotation else TestCaseState.NOT_RUN)
+        only_its_turn = state is TestCaseState.WAITING or (
+            was is TestCaseState.WAITING and state in (TestCaseState.PASSING, TestCaseState.INAPPLICABLE)
         )
-        only_its_turn = test_case.state is TestCaseState.WAITING or (
-            was is TestCaseState.WAITING
-            and test_case.state in (TestCaseState.PASSING, TestCaseState.INAPPLICABLE)
-        )
-        if test_case.name not in before.planned:
-            yield NightlyChange(
-                "test case added", test_case.name, f"{test_case.name} is new in the plan: {test_case.state}."
-            )
-        elif test_case.state is not was and not only_its_turn:
-            sentence = f"{test_case.name} went from {was} to {test_case.state}."
-            better = test_case.state.rank() > was.rank() and test_case.state.verdict is Verdict.PASSED
-            yield NightlyChange("better" if better else "worse", test_case.name, sentence)
+        if name not in before.planned:
+            yield NightlyChange("test case added", name, f"{name} is new in the plan: {state}.")
+        elif state is not was and not only_its_turn:
+            better = state.rank() > was.rank() and state.verdict is Verdict.PASSED
+            yield NightlyChange("better" if better else "worse", name, f"{name} went from {was} to {state}.")
     for name in before.planned:
         if name not in after.planned:
             yield NightlyChange("test case removed", name, f"{name} is no longer in the plan.")

@@ -66,11 +66,9 @@ class PlannedTestCase(Struct, frozen=True, kw_only=True):
 
     def scenario_of(self, seed: int) -> Scenario:
         """Return the scenario to run with this seed."""
-        return (
-            scenarios.scenario(seed, self.fuzz_target)
-            if self.fuzz_target
-            else replace(self.scenario, seed=seed)
-        )
+        if self.fuzz_target:
+            return scenarios.scenario(seed, self.fuzz_target)
+        return replace(self.scenario, seed=seed)
 
     @property
     def name(self) -> str:
@@ -114,27 +112,18 @@ class NightlyPlan(Struct, frozen=True, kw_only=True):
 
     def fit_to_host(self) -> "NightlyPlan":
         """Return the plan with fuzzing limited to the faults that this host can inject. Raises UsageError."""
-        test_cases = (
-            replace(
-                each,
-                fuzz_target=availability.fit(
-                    each.fuzz_target, () if each.expects_violation else each.fuzz_target.faults
-                ),
-            )
-            if each.fuzz_target
-            else each
-            for each in self.test_cases
-        )
+        test_cases = []
+        for each in self.test_cases:
+            required = each.fuzz_target.faults if each.fuzz_target and not each.expects_violation else ()
+            fitted = availability.fit(each.fuzz_target, required) if each.fuzz_target else None
+            test_cases.append(replace(each, fuzz_target=fitted))
         return replace(self, test_cases=tuple(test_cases))
 
     def limit_s(self, test_case: PlannedTestCase) -> float:
         """Return the time after which a run counts as hung."""
         waits_s = sum(step.longest_wait_s for step in test_case.scenario.faults)
-        waits_s += (
-            test_case.scenario.recovery_s
-            if test_case.fuzz_target or test_case.scenario.final_power_cut
-            else 0
-        )
+        if test_case.fuzz_target or test_case.scenario.final_power_cut:
+            waits_s += test_case.scenario.recovery_s
         return self.run_limit_s or test_case.least_s + waits_s + max(30.0, self.budget_s / 4)
 
 

@@ -36,12 +36,8 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
     examples = overview.examples(result.test_cases)
     commands = [("Repeat all test cases", shlex.join(info.command))] if info else []
     if result.failed_scenarios_directory:
-        commands.append(
-            (
-                "Repeat the failed test cases",
-                batch_text.rerun_command(Path(result.directory, result.failed_scenarios_directory)),
-            )
-        )
+        failed = Path(result.directory, result.failed_scenarios_directory)
+        commands.append(("Repeat the failed test cases", batch_text.rerun_command(failed)))
     return pages.render(
         "batch.html",
         result=result,

@@ -85,11 +85,8 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
     if not explanation.causes:
         yield "fix", "Acked knows of no setting that causes this"
     elif any(cause.change for cause in explanation.causes):
-        yield (
-            ("tried", explanation.trial)
-            if explanation.trial
-            else ("untried", "the change has not been tested")
-        )
+        trial = explanation.trial
+        yield "tried" if trial else "untried", trial or "the change has not been tested"
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
@@ -250,10 +247,10 @@ def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
         yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."
     for each in probes:
         who = f"In {each.title}, this server" if probes[1:] else "This server"
-        yield from () if each in usual else [f"{who} {each.measurement.conclusion}."]
-        yield from (
-            [f"{each.title}: " * bool(probes[1:]) + each.without_replicas] if each.without_replicas else ()
-        )
+        if each not in usual:
+            yield f"{who} {each.measurement.conclusion}."
+        if each.without_replicas:
+            yield f"{each.title}: " * bool(probes[1:]) + each.without_replicas
 
 
 def unmeasured(probes: Sequence[ProbeAnswer]) -> Iterable[str]:

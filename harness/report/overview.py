@@ -43,15 +43,10 @@ def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str
 def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
     """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
-    for test_case in sorted(
-        test_cases, key=lambda test_case: (test_case.state.rank(), _only_unexpected(test_case))
-    ):
-        if (
-            how := "failed an expectation"
-            if _only_unexpected(test_case)
-            else _WHAT_HAPPENED.get(test_case.state)
-        ):
-            groups.setdefault(how, []).append(test_case.name)
+    for each in sorted(test_cases, key=lambda each: (each.state.rank(), _only_unexpected(each))):
+        how = "failed an expectation" if _only_unexpected(each) else _WHAT_HAPPENED.get(each.state)
+        if how:
+            groups.setdefault(how, []).append(each.name)
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")

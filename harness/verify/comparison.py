@@ -75,11 +75,7 @@ def _test_case(plan: Plan, mode: Mode) -> VerifyRun:
 
 def compare_modes(done: Sequence[tuple[VerifyRun, RunResult]], backend: str) -> Comparison | None:
     """Return the comparison for one backend, or None if fewer than two of `MODES` were tested on it."""
-    matrix = [
-        (test_case, result)
-        for test_case, result in done
-        if test_case.fault and test_case.scenario.backend == backend
-    ]
+    matrix = [(run, result) for run, result in done if run.fault and run.scenario.backend == backend]
     by_name = {test_case.name: result for test_case, result in done}
     columns = [
         _ModeRuns(mode, rows, by_name)

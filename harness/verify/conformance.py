@@ -258,12 +258,10 @@ async def _write_timeout(subject: SystemUnderTest) -> str:
         if not subject.system.ports:
             return "the database is embedded, so no client waits for a server"
         raise AdapterError("an append was acknowledged while all servers were paused")
+    if isinstance(status, AdapterError):
+        raise status
     if status is not None:
-        raise (
-            status
-            if isinstance(status, AdapterError)
-            else AdapterError("`status` returned a result for a paused server")
-        )
+        raise AdapterError("`status` returned a result for a paused server")
     if not isinstance(outcome, OperationFailed):
         return "an append to a paused server has an unknown outcome"
     await subject.eventually(subject.write)
@@ -370,10 +368,8 @@ def _replica(subject: SystemUnderTest) -> str | None:
 
 async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
-    fault, coordinator = (
-        plugins.make(api.Fault, name, {}),
-        FaultCoordinator(cluster=subject.cluster, system=subject.system),
-    )
+    fault = plugins.make(api.Fault, name, {})
+    coordinator = FaultCoordinator(cluster=subject.cluster, system=subject.system)
     try:
         evidence, *_ = await fault.inject(coordinator, (node,))
     finally:

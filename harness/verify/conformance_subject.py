@@ -178,8 +178,6 @@ class SystemUnderTest:
 
 def describe(error: Exception) -> str:
     """Format an exception for the user. The type is omitted for an AdapterError."""
-    return (
-        str(error)
-        if isinstance(error, AdapterError)
-        else f"{type(error).__name__}: {error}".removesuffix(": ")
-    )
+    if isinstance(error, AdapterError):
+        return str(error)
+    return f"{type(error).__name__}: {error}".removesuffix(": ")

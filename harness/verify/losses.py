@@ -29,22 +29,13 @@ def losses_by_mode(planned: Sequence[VerifyRun], test_cases: Sequence[TestCaseRe
     if not rows:
         return None
     named = {run.fault for run in runs}
+    tested = {name: each for name, each in fault_scenarios.items() if name in named}
+    groups = {group.value: tuple(name for name in tested if tested[name].group is group) for group in Group}
+    modes = {mode: _describe(row, test_cases, counted=False) for mode, row in rows.items()}
     return LossesByMode(
-        modes={
-            mode: _describe(row, test_cases, counted=False) for mode, row in rows.items() if named != {PROBE}
-        },
-        fault_scenarios={
-            name: (each.what, each.asks) for name, each in fault_scenarios.items() if name in named
-        },
-        groups={
-            group.value: names
-            for group in Group
-            if (
-                names := tuple(
-                    name for name in fault_scenarios if name in named and fault_scenarios[name].group is group
-                )
-            )
-        },
+        modes={} if named == {PROBE} else modes,
+        fault_scenarios={name: (each.what, each.asks) for name, each in tested.items()},
+        groups={heading: names for heading, names in groups.items() if names},
     )
 
 

@@ -16,13 +16,13 @@ from harness.api.observer import StatusSample
 from harness.api.system import Role
 from harness.batch import conclusion
 from harness.batch.records import BatchRecord, JournalEntry, state_of
+from harness.batch.retention import attempt_directories
 from harness.batch.suite import PlannedRun, Purpose
 from harness.cli.display import Colored, Display, LiveView
 from harness.history.record import run_directory, run_state
 from harness.history.record.batch_result import TestCaseState
-from harness.history.record.run_directory import TEST_CASES
 from harness.history.record.run_state import RunProgress
-from harness.history.record.summary import AGAIN, RunSummary
+from harness.history.record.summary import RunSummary
 from harness.report import overview, summary_text, tables
 from harness.report.summary_text import latency
 from harness.text import clock, duration, plural, share_of
@@ -96,7 +96,7 @@ class BatchProgress:
             first = self._first_places.setdefault(why, place)
             return f": {why}" if first == place else f": see {first}"
         failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
-        statistics = f"{run.acknowledged} acknowledged, {summary_text.losses(run)}{failovers}"
+        statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:
             statistics = ", ".join(
                 filter(None, (statistics, summary_text.stop(run), summary_text.left_out(run)))
@@ -118,14 +118,8 @@ class BatchProgress:
         return f"{done} done after {duration(spent_s)}{states and f': {states}'}{left}"
 
     def _view(self) -> LiveView:
-        directories = (
-            self.directory / TEST_CASES / (name + again)
-            for name in list(self._running)
-            for again in ("", AGAIN)
-        )
-        return LiveView(
-            screen=[self._count(), *(line for directory in directories for line in brief_status(directory))]
-        )
+        runs = (each for name in list(self._running) for each in attempt_directories(self.directory, name))
+        return LiveView(screen=[self._count(), *(line for each in runs for line in brief_status(each))])
 
 
 def _title(run: RunSummary) -> str:
@@ -156,7 +150,7 @@ def run_view(directory: Path) -> LiveView:
         ("rate", f"{now.rate:,.0f} operations/s"),
         (
             "acknowledged",
-            f"{plural(now.acknowledged, 'write')}; {now.failed_operations} failed, {now.unknown} unknown",
+            f"{plural(now.acknowledged, 'write')}; {now.failed_operations:,} failed, {now.unknown:,} unknown",
         ),
         ("latency", latency(now.latency)),
         ("active faults", ", ".join(now.faults) or "none"),
@@ -181,7 +175,7 @@ def brief_status(directory: Path) -> list[str]:
 def _in_short(name: str, now: RunProgress) -> Iterator[str]:
     yield _head(name, now)
     if now.acknowledged:
-        yield f"{now.rate:,.0f} operations/s, {now.acknowledged} acknowledged, latency {latency(now.latency)}"
+        yield f"{now.rate:,.0f} operations/s, {now.acknowledged:,} acknowledged, latency {latency(now.latency)}"
         yield f"active faults: {', '.join(now.faults) or 'none'}"
     if now.nodes:
         yield ", ".join(f"{each.node} {_role(each, ' ')}" for each in now.nodes)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from harness.batch.conclusion import UNSUCCESSFUL
 from harness.batch.known_findings import KnownFinding, entry_for
 from harness.batch.records import (
     Batch,
@@ -77,17 +78,14 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
             at = new.system, new.key
             if at in wanted and (at not in shortest or new.complete or new.size <= shortest[at][1].size):
                 shortest[at] = home, new
+        lost = {name: permitted and self.lost.get(name, True) for name, permitted in nightly_run.lost.items()}
         return replace(
             nightly_run,
             nightly_runs=self.nightly_runs + nightly_run.nightly_runs,
             tested_at=self.tested_at | nightly_run.tested_at,
             states=self.states | nightly_run.states,
             builds=self.builds | nightly_run.builds,
-            lost=self.lost
-            | {
-                test_case: each and self.lost.get(test_case, True)
-                for test_case, each in nightly_run.lost.items()
-            },
+            lost=self.lost | lost,
             measured=self.measured | nightly_run.measured,
             open=found,
             shortest=tuple(shortest.values()),
@@ -103,8 +101,7 @@ class NightlyHistory(Struct, frozen=True, kw_only=True):
 
     def may_wait(self, test_case: str) -> bool:
         """Return whether a test case may skip a night, given its open findings and its last result."""
-        wrong = (TestCaseState.FAILING, TestCaseState.ERROR, TestCaseState.INCONCLUSIVE)
-        return not self.open_seeds(test_case) and self.states.get(test_case) not in wrong
+        return not self.open_seeds(test_case) and self.states.get(test_case) not in UNSUCCESSFUL
 
     def open_seeds(self, test_case: str) -> list[int]:
         """Return the seeds that showed the open findings of a test case."""
@@ -116,7 +113,7 @@ def history_of(nightly_run: Batch) -> NightlyHistory:
     facts = NightlyHistory(
         nightly_runs=(nightly_run.name,),
         harness=nightly_run.record.harness,
-        planned={test_case.name: test_case.system for test_case in nightly_run.record.test_cases},
+        planned={each.name: each.system for each in nightly_run.record.test_cases},
         known=nightly_run.record.known,
         damaged=nightly_run.damaged,
         shortest=tuple((nightly_run.name, each) for each in nightly_run.shortest),

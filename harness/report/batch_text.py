@@ -27,16 +27,9 @@ ANSWER = "Which scenarios lose acknowledged writes"
 GAPS = "Why the result is incomplete"
 
 
-def answer(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the main sections, which say which scenarios lose writes and what was not tested."""
-    yield from [section(result.probes)] if result.probes else ()
-    yield from _losses(result, directory)
-    yield from (each for each in (overview.waits(result), overview.inapplicable(result)) if each.lines)
-
-
 def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     if not (config := result.configuration):
-        yield from [Section(ANSWER, result.answer.sentences)] if result.answer and result.answer.modes else ()
+        yield Section(ANSWER, result.answer.sentences if result.answer else ())
         return
     yield configuration(config)
     for each in config.explanations:
@@ -48,14 +41,12 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
     yield Section("Not tested", config.not_tested)
 
 
-def configuration(config: ConfigAnswer) -> Section:
+def configuration(config: ConfigAnswer, *, with_setup: bool = True) -> Section:
     """Return the section that describes the cluster that Acked built from the user's files."""
-    unused = (
-        [f"The test servers did not use your values of {', '.join(config.left_out)}."]
-        if config.left_out
-        else []
-    )
-    return Section("Tested configuration", (setup(config), *config.cluster, *unused))
+    lines = (setup(config), *config.cluster) if with_setup else config.cluster
+    if config.left_out:
+        lines += (f"The test servers did not use your values of {', '.join(config.left_out)}.",)
+    return Section("Tested configuration", lines)
 
 
 def fix(result: BatchResult, directory: Path) -> Iterator[Section]:
@@ -94,29 +85,26 @@ def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
     if not explanation.causes:
         yield "fix", "Acked knows of no setting that causes this"
     elif any(cause.change for cause in explanation.causes):
-        yield (
-            ("tried", explanation.trial)
-            if explanation.trial
-            else ("untried", "the change has not been tested")
-        )
+        trial = explanation.trial
+        yield "tried" if trial else "untried", trial or "the change has not been tested"
 
 
 def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
-    """Yield the sections that are shown after the main ones (see `answer`). Paths start with `directory`."""
-    unchecked = [_test_cases_alike(group, directory) for group in overview.needing_attention(result)]
-    for section in (
-        *(
-            Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
-            for each in result.findings
-            if not _is_explained(each, result.configuration)
-        ),
-        Section(GAPS, result.gaps),
-        Section("Test cases that did not pass cleanly", tuple(unchecked)),
-        *result.sections,
-        warnings(result),
-    ):
-        if section.lines or section.rows:
-            yield section
+    """Yield the sections of a complete summary, some of which may be empty. Paths start with `directory`."""
+    if result.probes:
+        yield section(result.probes)
+    yield from _losses(result, directory)
+    yield overview.waits(result)
+    yield overview.inapplicable(result)
+    for each in result.findings:
+        if not _is_explained(each, result.configuration):
+            yield Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
+    yield Section(GAPS, result.gaps)
+    unchecked = (_test_cases_alike(group, directory) for group in overview.needing_attention(result))
+    yield Section("Test cases that did not pass cleanly", tuple(unchecked))
+    yield from result.sections
+    yield warnings(result)
+    yield from tables(result)
 
 
 def tables(result: BatchResult) -> Iterator[Section]:
@@ -154,15 +142,11 @@ def all_test_cases(result: BatchResult) -> Section:
     return Section("All test cases", columns=columns, rows=tuple(rows))
 
 
-def size(shortest: Counterexample) -> str:
-    """Return the size of a counterexample, like "1 fault and 3 operations"."""
-    operations = "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
-    return plural(shortest.faults, "fault") + operations
-
-
 def shrinking(shortest: Counterexample) -> str:
     """Describe the size of a minimized failing scenario, and how often it reproduced the finding."""
-    text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size(shortest)}"
+    size = plural(shortest.faults, "fault")
+    size += "" if shortest.operations is None else f" and {plural(shortest.operations, 'operation')}"
+    text = f"{'Shrunk to' if shortest.complete else 'The shortest scenario so far has'} {size}"
     repeats = plural(shortest.repeats, "further run")
     return text + (f"; it recurred in {shortest.repeated} of {repeats}" if shortest.repeats else "")
 
@@ -263,10 +247,10 @@ def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
         yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."
     for each in probes:
         who = f"In {each.title}, this server" if probes[1:] else "This server"
-        yield from () if each in usual else [f"{who} {each.measurement.conclusion}."]
-        yield from (
-            [f"{each.title}: " * bool(probes[1:]) + each.without_replicas] if each.without_replicas else ()
-        )
+        if each not in usual:
+            yield f"{who} {each.measurement.conclusion}."
+        if each.without_replicas:
+            yield f"{each.title}: " * bool(probes[1:]) + each.without_replicas
 
 
 def unmeasured(probes: Sequence[ProbeAnswer]) -> Iterable[str]:

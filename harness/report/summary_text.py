@@ -6,8 +6,8 @@ from harness.api import events
 from harness.api.checker import CheckResult
 from harness.api.machine import describe_unexpected_exits
 from harness.history.record.result import Latency, Outage, Rpo, RunResult
-from harness.history.record.summary import FirstAttempt, RunSummary, summarize
-from harness.report import confidence
+from harness.history.record.summary import CheckLine, FirstAttempt, RunSummary, summarize
+from harness.report import confidence, overview
 from harness.text import brief, plural
 from harness.verdict import NOT_APPLICABLE, Verdict
 
@@ -51,7 +51,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     if checked:
         yield ""
         writes = plural(result.acknowledged, "write")
-        yield f"  {writes} acknowledged, {result.failed_operations} failed, {result.unknown} unknown"
+        yield f"  {writes} acknowledged, {result.failed_operations:,} failed, {result.unknown:,} unknown"
         yield f"  {losses(result)}" + f", {plural(result.failovers, 'failover')}" * bool(result.failovers)
         yield f"  RPO {rpo(result.rpo)}; RTO {seconds(result.rto)}"
         yield f"  latency {latency(result.latency)}"
@@ -95,11 +95,8 @@ def finding(result: RunResult) -> Iterator[str]:
 
 def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
     width = max((len(check.checker) for check in checks), default=0)
-    for check in checks:
-        yield (
-            f"  {check.checker:<{width}}  {check.outcome:<14}  "
-            f"{check.summary.removeprefix(f'{NOT_APPLICABLE}: ')}"
-        )
+    for check in map(CheckLine.of, checks):
+        yield f"  {check.checker:<{width}}  {check.outcome:<14}  {check.reason}"
 
 
 def _checks_by_outcome(checks: Sequence[CheckResult]) -> Iterator[str]:
@@ -130,26 +127,36 @@ def losses(result: RunResult | RunSummary) -> str:
     """Describe how many acknowledged writes were lost, and how many of those losses the guarantee permits."""
     if result.lost is None:
         return f"losses {NOT_CHECKED}"
-    text = f"{result.lost} lost"
+    text = f"{result.lost:,} lost"
     if result.looked_for < result.acknowledged:
-        text += f" of {result.looked_for} that were checked"
+        text += f" of {result.looked_for:,} that were checked"
     if not result.lost:
         return text
+    if _only_unexpected(result):
+        return f"{text} (none expected)"
     permitted, forbidden = result.permitted or 0, result.forbidden or 0
     unproved = result.lost - permitted - forbidden
-    more = f", {unproved} inconclusive" if unproved else ""
-    return f"{text} ({permitted} permitted, {forbidden} forbidden{more})"
+    more = f", {unproved:,} inconclusive" if unproved else ""
+    return f"{text} ({permitted:,} permitted, {forbidden:,} forbidden{more})"
 
 
 def loss(run: RunSummary) -> str:
     """Summarize a run's losses, for example as "nothing lost", "7 lost, permitted" or "7 lost, forbidden"."""
     if not run.lost:
         return "nothing lost" if run.lost == 0 else f"losses {NOT_CHECKED}"
+    if _only_unexpected(run):
+        return f"{run.lost:,} lost, none expected"
     if run.permitted == run.lost:
         return f"{run.lost:,} lost, permitted"
     if run.forbidden == run.lost:
         return f"{run.lost:,} lost, forbidden"
     return f"{run.lost:,} lost, " + (f"{run.forbidden:,} forbidden" if run.forbidden else "inconclusive")
+
+
+def _only_unexpected(run: RunResult | RunSummary) -> bool:
+    """Return whether the losses fail the run only because its scenario expects no loss, as with `--config`."""
+    failed = {(cause.checker, cause.clause) for cause in run.causes if cause.verdict is Verdict.FAILED}
+    return not run.forbidden and (overview.EXPECTATIONS, "loss") in failed
 
 
 def stop(run: RunSummary) -> str:
@@ -177,14 +184,14 @@ def lost(result: RunResult | RunSummary) -> str:
     if result.lost is None:
         return NOT_CHECKED
     part = result.looked_for < result.acknowledged
-    return f"{result.lost} of {result.looked_for}" if part else str(result.lost)
+    return f"{result.lost:,} of {result.looked_for:,}" if part else f"{result.lost:,}"
 
 
 def statistics(run: RunSummary) -> Iterator[str]:
     """Yield the `STATISTICS` of a run, for a table."""
     permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
     yield f"{run.acknowledged:,}"
-    yield f"{run.lost} lost, permitted" if permitted else losses(run)
+    yield loss(run) if permitted else losses(run)
     yield from (str(run.failovers), seconds(run.rto))
     yield from map(milliseconds, (run.latency.p50, run.latency.p99))
 
@@ -207,7 +214,7 @@ def rpo(value: Rpo | None) -> str:
         return "-"
     if not value.operations:
         return "0"
-    return f"{plural(value.operations, 'operation')}, {value.bytes} bytes, {value.seconds:.2f} s"
+    return f"{plural(value.operations, 'operation')}, {value.bytes:,} bytes, {value.seconds:.2f} s"
 
 
 def latency(value: Latency) -> str:

@@ -84,6 +84,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     title: str = ""
     """For a run in a batch: a title that is the same on all backends."""
     backend: str = ""
+    nodes: int | None = None
     mode: str
     system: str = ""
     version: str = ""
@@ -147,9 +148,7 @@ def summarize(result: RunResult, *, directory: Path | None) -> RunSummary:
     # A server is expected to exit after a disk error.
     broken = affected_nodes(result.injections, [Effect.DISK_FAILED])
     unexpected_exits = tuple(
-        unexpected_exit
-        for unexpected_exit in result.unexpected_exits
-        if unexpected_exit.node not in broken or unexpected_exit.status < 0
+        each for each in result.unexpected_exits if each.node not in broken or each.status < 0
     )
     fields.update(headline=result.headline, causes=causes, unexpected_exits=unexpected_exits)
     fields.update(only_maintenance=only_maintenance(result.injections) and not result.unexpected_exits)
@@ -165,18 +164,18 @@ class CommandFailure(Struct, frozen=True, kw_only=True):
     exit_code: int
 
 
-def side_by_side(test_cases: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
+def side_by_side(runs: Sequence[RunSummary]) -> Mapping[str, Mapping[str, RunSummary]]:
     """Return the test cases that ran on several backends, keyed by title and then by backend."""
     found: dict[str, dict[str, RunSummary]] = {}
-    for test_case in test_cases:
-        found.setdefault(test_case.title, {})[test_case.backend] = test_case
+    for run in runs:
+        found.setdefault(run.title, {})[run.backend] = run
     return {title: by_backend for title, by_backend in found.items() if len(by_backend) > 1}
 
 
-def compared_backends(test_cases: Sequence[RunSummary]) -> tuple[str, ...]:
+def compared_backends(runs: Sequence[RunSummary]) -> tuple[str, ...]:
     """Return the backends that appear in `side_by_side`, in order."""
     return tuple(
-        dict.fromkeys(backend for by_backend in side_by_side(test_cases).values() for backend in by_backend)
+        dict.fromkeys(backend for by_backend in side_by_side(runs).values() for backend in by_backend)
     )
 
 

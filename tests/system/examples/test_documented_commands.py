@@ -30,6 +30,9 @@ NOT_RUN = {
     "source .venv/bin/activate": "the test puts its own environment first in PATH",
     "sudo make verify": "it installs packages, and the nightly workflow runs the same matrix",
     "sudo make vm": "it needs a hypervisor, and takes 40 minutes",
+    "sudo .venv/bin/acked verify --compose compose.yaml --url postgresql://app:secret@proxy:5000/app": (
+        "tests/system/compose runs it on the Patroni example"
+    ),
     "sudo make test": "it runs the other tests",
 }
 

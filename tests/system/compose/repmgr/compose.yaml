@@ -8,12 +8,11 @@ x-postgres: &postgres
   init: true
   restart: unless-stopped
   command: bash /start.sh
-  tmpfs: ["/run/postgresql:mode=1777"]
+  tmpfs: [/tmp]
   environment:
     NODES: pg1 pg2 pg3
     SYNCHRONOUS: ${SYNCHRONOUS:-false}
     PGPASSWORD: repmgr-secret
-    RES_OPTIONS: timeout:1 attempts:1
 
 services:
   pg1:

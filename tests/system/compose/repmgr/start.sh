@@ -1,7 +1,7 @@
 # Creates, clones or restarts this node, and runs repmgrd. A former primary is cloned again from the new one.
 set -eu
 export PGDATA=/var/lib/postgresql/data PGCONNECT_TIMEOUT=2
-CONF=/run/postgresql/repmgr.conf READY=/var/lib/postgresql/registered
+CONF=/tmp/repmgr.conf READY=/var/lib/postgresql/registered
 cat >$CONF <<EOF
 node_id=${HOSTNAME#pg}
 node_name='$HOSTNAME'
@@ -32,6 +32,7 @@ create() {
     initdb --no-sync --auth-host=scram-sha-256 --auth-local=peer
     cat >>$PGDATA/postgresql.conf <<EOF
 listen_addresses = '*'
+unix_socket_directories = '/tmp'
 shared_preload_libraries = repmgr
 wal_keep_size = 128MB
 wal_retrieve_retry_interval = 1s
@@ -39,7 +40,7 @@ EOF
     [ $SYNCHRONOUS = false ] || echo "synchronous_standby_names = 'ANY 1 (*)'" >>$PGDATA/postgresql.conf
     printf 'host %s all all scram-sha-256\n' all replication >>$PGDATA/pg_hba.conf
     pg_ctl start
-    psql -v ON_ERROR_STOP=on <<EOF
+    psql -h /tmp -v ON_ERROR_STOP=on <<EOF
 SET synchronous_commit = local;
 CREATE USER repmgr SUPERUSER PASSWORD '$PGPASSWORD';
 ALTER USER repmgr SET synchronous_commit = local;

@@ -76,7 +76,7 @@ class Attempts:
         `left_s` is the batch's remaining budget. A run that exceeds it is recorded as interrupted. A run that
         exceeds its own time limit first is recorded as an error.
         """
-        scenario, began_s, features, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
+        scenario, began_s, reached, digest = planned.scenario, time.monotonic(), tuple[str, ...](), ""
         limit_s = planned.limit_s or _limit_s(scenario)
         simulated, hung = assembly.is_simulator(scenario.backend), False
         try:
@@ -84,12 +84,10 @@ class Attempts:
                 summary = summarize(unchecked_result(scenario, skipped=why), directory=None)
             elif simulated and (self._remote or planned.recording is not RecordingPolicy.KEEP):
                 reply, hung = await self._in_worker(planned, directory, limit_s, left_s)
-                summary, features, digest = reply.summary, reply.features, reply.digest
+                summary, reached, digest = reply.summary, reply.reached, reply.digest
             else:
                 result, hung = await self._in_process(scenario, directory, limit_s, left_s)
                 summary = summarize(result, directory=None)
-                if result.checks and planned.purpose is Purpose.FUZZING:
-                    features = await asyncio.to_thread(simulation.features_of, Recording(directory, scenario))
                 if result.checks and simulated:
                     digest = simulation.digest(directory)
         except (AckedError, OSError) as error:
@@ -97,7 +95,7 @@ class Attempts:
         entry = entry_of(planned, summary, directory, time.monotonic() - began_s)
         if entry.summary.directory and entry.summary.verdict is not summary.verdict:
             await asyncio.to_thread(_revise_reports, directory, entry.summary)
-        return replace(entry, hung=hung, features=features, digest=digest)
+        return replace(entry, hung=hung, reached=reached, digest=digest)
 
     async def record(self, scenario: Scenario, directory: Path, left_s: float) -> None:
         """Simulate a run and save its recording, but write no reports. Raises AckedError or OSError."""
@@ -190,9 +188,7 @@ def recover_entry(planned: PlannedRun, directory: Path) -> JournalEntry | None:
     """Return the journal entry for a run that saved its results just before the batch was killed, or None."""
     with contextlib.suppress(DamagedError):
         summary = summarize(json_lines.read_record(directory / RESULTS_FILE, RunResult), directory=None)
-        entry = entry_of(planned, summary, directory, summary.seconds)
-        features = simulation.features_of(Recording(directory, planned.scenario)) if entry.generated else ()
-        return replace(entry, features=features)
+        return entry_of(planned, summary, directory, summary.seconds)
     return None
 
 

@@ -112,9 +112,9 @@ class WithProtocol:
         if planned.protocol is None:
             self._unfinished -= 1
             return self.suite.take(planned, entry)
-        new = tuple(state for state in entry.features if state not in self._reached)
+        new = tuple(state for state in entry.reached if state not in self._reached)
         self._reached.update(new)
-        return replace(entry, features=new)
+        return replace(entry, reached=new)
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the suite's result, with the test case, the findings and the coverage of the protocol runs."""

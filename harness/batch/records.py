@@ -63,8 +63,8 @@ class JournalEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """True if the system has a planted bug. The run's violations are then not reported as findings."""
     known_bad_for: str = ""
     """If the run is expected to lose writes, the name of the fault scenario in which its mode is unsafe."""
-    features: tuple[str, ...] = ()
-    """The cluster states and fault combinations that the run covered. They guide fuzzing."""
+    reached: tuple[str, ...] = ()
+    """The states of the protocol simulator that this run was the first to reach."""
     digest: str = ""
     """The hash of a simulation's recording."""
     summary: RunSummary

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from harness.api.checker import ExplanationStep
 from harness.api.protocol import ProtocolSearch
-from harness.batch import coverage
 from harness.errors import HarnessError
 from harness.files import Scratch, in_memory
 from harness.history.record import node_events, run_directory
@@ -48,10 +47,11 @@ class SimulationRequest(Struct, frozen=True, kw_only=True):
 
 
 class SimulationReply(Struct, frozen=True, kw_only=True):
-    """The result of a simulated run, with its fuzzing coverage, the hash of its recording, and its files."""
+    """The result of a simulated run, with the hash of its recording and its files."""
 
     summary: RunSummary
-    features: tuple[str, ...] = ()
+    reached: tuple[str, ...] = ()
+    """The states that the protocol simulator reached."""
     digest: str = ""
     files: Mapping[str, bytes] = {}
     schedule: bytes = b""
@@ -105,11 +105,6 @@ def unchecked_result(
     )
 
 
-def features_of(recording: Recording) -> tuple[str, ...]:
-    """Return the coverage of a finished run."""
-    return coverage.features(recording.reports.events, recording.injections) if recording.has_history else ()
-
-
 def digest(directory: Path) -> str:
     """Hash the files of a simulated run that must be identical whenever the same seed is run again."""
     names = (run_directory.HISTORY_FILE, run_directory.INJECTIONS_FILE, run_directory.RESULTS_FILE)
@@ -141,9 +136,8 @@ def serve() -> None:
 
 def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
     directory.mkdir()
-    recording = Recording(directory, scenario)
-    summary = summarize(lifecycle.perform(recording), directory=None)
-    return SimulationReply(summary=summary, features=features_of(recording), digest=digest(directory))
+    summary = summarize(lifecycle.perform(Recording(directory, scenario)), directory=None)
+    return SimulationReply(summary=summary, digest=digest(directory))
 
 
 def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationReply:
@@ -159,7 +153,7 @@ def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationRe
         failovers=outcome.elections,
     )
     if (found := outcome.violation) is None:
-        return SimulationReply(summary=summary, features=outcome.reached)
+        return SimulationReply(summary=summary, reached=outcome.reached)
     cause = RootCause(
         verdict=Verdict.FAILED,
         checker=PROTOCOL,

@@ -34,7 +34,7 @@ class Purpose(Enum):
     TEST = auto()
     """The result counts toward the verdict of the test case."""
     FUZZING = auto()
-    """The fuzzer generated the run. It reports coverage, and is retried only if the host was starved of CPU."""
+    """The fuzzer generated the run. It is retried only if the host was starved of CPU."""
     AUXILIARY = auto()
     """Only the code that planned the run gets the result. It is not written to the journal."""
 

@@ -23,6 +23,7 @@ from harness.batch.suite import conclude_killed
 from harness.cli import batch_output, options, steps
 from harness.cli.display import Display, print_json
 from harness.errors import DamagedError, UsageError
+from harness.fuzz.search import summarize_seeds
 from harness.history import json_lines
 from harness.history.record.batch_result import BATCH_FILE, BatchResult
 from harness.history.record.result import RunResult
@@ -123,7 +124,10 @@ def _conclude_if_killed(directory: Path) -> BatchResult | None:
         return None
     if in_progress(directory):
         raise UsageError(f"{directory}: this batch is still running. It will write its reports when it ends.")
-    result = conclude_killed(batch_directory.read(directory))
+    batch = batch_directory.read(directory)
+    result = conclude_killed(batch)
+    if result.command == "fuzz":
+        result = summarize_seeds(result, batch.runs)
     advice = (
         f"The batch was killed. To finish it, repeat its command with --resume {shlex.quote(str(directory))}"
     )

@@ -13,7 +13,7 @@ that coincide with each other or with the expiry of a timeout. There are also th
 In the simulator, `Planner.enrich` then adds steps for situations that these plans rarely produce.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import product
 
 from msgspec.structs import replace
@@ -59,24 +59,16 @@ MOST_TRIGGERS = 6
 """A plan gets up to this many such faults, because most triggers do not occur in a given run."""
 
 
-def overlap(kind: str, other: str, same_node: bool) -> str:
-    """Return the name under which the fuzzer's coverage records that two kinds of fault overlapped."""
-    return f"overlap on {'one node' if same_node else 'two nodes'}, {'+'.join(sorted((kind, other)))}"
-
-
 class Planner:
-    """Generates and mutates fault plans."""
+    """Generates fault plans."""
 
     def __init__(self, steps: StepGenerator) -> None:
         self._steps, self._draws, kinds = steps, steps.draws, steps.kinds
         self._chains = Chains(steps)
         self._between = {kind: options for kind in kinds if (options := in_fuzzing()[kind].between)}
 
-    def plan(self, seen: Callable[[str], bool], *, long: bool) -> tuple[FaultStep, ...]:
-        """Generate a plan. A `long` plan fills the whole run.
-
-        `seen` takes a name from `overlap`, and returns whether an earlier run has covered that pair of faults.
-        """
+    def plan(self, *, long: bool) -> tuple[FaultStep, ...]:
+        """Generate a plan. A `long` plan fills the whole run."""
         draws, end_s = self._draws, self._steps.end_s
         at_s = 0.2 + draws.unit() * min(GAP_S, end_s / 2)
         if self._allows_lease_race() and draws.chance(LEASE_RACE):
@@ -90,7 +82,7 @@ class Planner:
         while long and (at_s := max(map(ends_at_s, steps))) + sum(each.wait_s or 0 for each in steps) < end_s:
             steps = self._extended(at_s, steps)
         if draws.chance(OVERLAPPED):
-            self._add_overlap(steps, seen)
+            self._add_overlap(steps)
         return ordered(_stretched(steps, self._steps.scale))
 
     def enrich(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
@@ -130,21 +122,7 @@ class Planner:
             return step
         return self._chains.link(replace(step, for_s=NEAR_S), until=Condition.NEW_PRIMARY)
 
-    def mutate(self, plan: Sequence[FaultStep]) -> tuple[FaultStep, ...]:
-        """Return a plan with one step removed, moved or added."""
-        draws, steps = self._draws, _stretched(plan, 1 / self._steps.scale, digits=9)
-        match draws.below(4):
-            case 0 if len(steps) > 1:
-                steps.pop(draws.below(len(steps)))
-            case 1 if steps:
-                index = draws.below(len(steps))
-                shifted = min(self._steps.end_s, max(0.05, steps[index].at_s + draws.unit() - 0.5))
-                steps[index] = replace(steps[index], at_s=shifted)
-            case _:
-                steps.append(self._another(steps))
-        return ordered(_stretched(steps, self._steps.scale))
-
-    def step(self, at_s: float) -> FaultStep:
+    def _step(self, at_s: float) -> FaultStep:
         """Generate one step that begins at `at_s`."""
         step = self._steps.step_of(
             self._draws.choice(self._steps.kinds), round(at_s, 3), self._steps.duration_s()
@@ -153,15 +131,6 @@ class Planner:
             # Target a node by name, which works even while the cluster has no primary.
             return replace(step, target=self._draws.choice(assembly.node_names(self._steps.nodes)))
         return step
-
-    def _another(self, steps: Sequence[FaultStep]) -> FaultStep:
-        draws = self._draws
-        if not steps or draws.chance(0.4):
-            return self._maybe_reuse_targets(self.step(0.2 + draws.unit() * (self._steps.end_s - 0.2)), steps)
-        near = draws.choice(steps)
-        return self._maybe_reuse_targets(
-            self.step(min(self._steps.end_s, near.at_s + self._gap_s(near))), steps
-        )
 
     def _extended(self, at_s: float, earlier: Sequence[FaultStep]) -> list[FaultStep]:
         if self._steps.removing and self._draws.chance(CHAINED):
@@ -174,7 +143,7 @@ class Planner:
         for _ in range(1 + draws.below(6)):
             if at_s >= self._steps.end_s:
                 break
-            steps.append(self._ended_with(self._maybe_reuse_targets(self.step(at_s), steps), steps))
+            steps.append(self._ended_with(self._maybe_reuse_targets(self._step(at_s), steps), steps))
             if self._steps.manual and draws.chance(0.5):
                 if self._steps.careful:
                     steps += self._steps.failover(steps[-1])
@@ -194,21 +163,16 @@ class Planner:
         if self._steps.manual:
             yield from self._steps.failover(cut)
 
-    def _add_overlap(self, steps: list[FaultStep], seen: Callable[[str], bool]) -> None:
+    def _add_overlap(self, steps: list[FaultStep]) -> None:
         """Add a step that begins during a fault of another kind, on either the same node or a different one."""
         choices = [
             (during, kind, same)
             for during, kind, same in product(filter(_has_targets, steps), self._steps.kinds, (True, False))
             if kind != during.fault and during.at_s < self._steps.end_s
         ]
-        missing = [
-            (during, kind, same)
-            for during, kind, same in choices
-            if not seen(overlap(during.fault, kind, same))
-        ]
         if not choices:
             return
-        during, kind, same = self._draws.choice(missing or choices)
+        during, kind, same = self._draws.choice(choices)
         steps[steps.index(during)] = during = replace(during, bind=during.bind or "overlapped")
         at_s = min(self._steps.end_s, during.at_s + (0.2 + 0.6 * self._draws.unit()) * (during.for_s or 0))
         step = self._steps.step_of(kind, at_s, self._steps.duration_s())

@@ -1,6 +1,6 @@
 """Generates a scenario from a seed: a replication mode, a few kinds of fault, settings, and a fault plan."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -92,10 +92,8 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
         return msgspec.convert({**msgspec.to_builtins(scenario), **self.kept, "settings": settings}, Scenario)
 
 
-def scenario(
-    seed: int, fuzz_target: FuzzTarget, seen: Callable[[str], bool] = lambda feature: False
-) -> Scenario:
-    """Generate the scenario for a seed. `seen` is passed to `Planner.plan`."""
+def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
+    """Generate the scenario for a seed."""
     draws, simulated = Draws(derive(seed, "scenario")), assembly.is_simulator(fuzz_target.backend)
     mode = draws.choice(fuzz_target.modes or tuple(Mode))
     kinds = fuzz_target.faults or _few_kinds(draws, mode, usual(fuzz_target.lacking))
@@ -128,7 +126,7 @@ def scenario(
     generated = fuzz_target.applied_to(
         replace(generated, time_limit_s=span_s, final_power_cut=cut and timing.final_cut)
     )
-    faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(seen, long=long)
+    faults = _planner(draws, generated, timing, fuzz_target, kinds).plan(long=long)
     if faults and simulated and not fuzz_target.faults:
         faults = _planner(draws, generated, timing, fuzz_target).enrich(faults)
     if faults and (simulated or any(step.longest_wait_s for step in faults)):
@@ -137,13 +135,6 @@ def scenario(
         end_s = round(max(faults[-1].at_s + last_s, max(map(ends_at_s, faults)) + last_s / 4), 3)
         generated = fuzz_target.applied_to(replace(generated, time_limit_s=min(span_s, end_s)))
     return replace(generated, faults=faults)
-
-
-def mutate(parent: Scenario, seed: int, fuzz_target: FuzzTarget) -> Scenario:
-    """Return the parent scenario with one fault removed, moved or added."""
-    draws = Draws(derive(seed, "mutation"))
-    planner = _planner(draws, parent, _timing(parent, fuzz_target), fuzz_target)
-    return replace(parent, name=f"seed-{seed}", seed=seed, faults=planner.mutate(parent.faults))
 
 
 def with_promotions(scenario: Scenario) -> Scenario:

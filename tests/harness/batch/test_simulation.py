@@ -21,7 +21,7 @@ def simulate(generated: Scenario, **more: bool) -> SimulationReply:
 def test_a_simulation_that_runs_twice_gives_the_same_reply() -> None:
     reply = simulate(SHORT, twice=True)
     assert (reply.summary.verdict, reply.files) == (Verdict.PASSED, {})
-    assert reply.digest and reply.features and reply == simulate(SHORT)
+    assert reply.digest and reply == simulate(SHORT)
 
 
 def test_a_seed_gives_the_same_run_on_every_python() -> None:

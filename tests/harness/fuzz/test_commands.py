@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from harness.run import signals
 from harness.scenario import scenario_file
 from harness.scenario.generated.scenarios import FuzzTarget, scenario
 from harness.scenario.scenario import Scenario
+from harness.verdict import Verdict
 from nodes.reference.bugs import BUGS
 from tests.support.campaigns import planted_bugs
 from tests.support.fakes.fuzz_runs import ERRORED, INCONCLUSIVE, LOST, RuledRuns
@@ -91,17 +93,24 @@ def test_fail_fast_reports_the_remaining_test_cases_as_not_run(acked: Acked) -> 
     )
 
 
-def test_fuzz_prints_the_finding_and_its_page_shows_the_coverage(
-    acked: Acked, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    answer(monkeypatch, {**LOST, "features": ("elected by election, 2 logs; always",)})
+def test_fuzz_prints_the_finding(acked: Acked, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer(monkeypatch, LOST)
     code, out, err = acked("fuzz", "--seeds", "2")
     assert code == 1 and "[2/2]" in err
     assert "FAILED: seed-1\n  result  seed-1 lost a write" in out
     assert "In 2 runs of reference (seeds 1, 2)" in out
     assert "Shrunk to 0 faults\n  repeat  " in out
     assert "1 finding in 2 seeds starting at 1" in out and "\n2 failed in " in out
-    assert "Coverage: 1 feature" in Path("runs/latest/report.html").read_text()
+
+
+def test_check_of_a_killed_batch_lists_its_inconclusive_seeds(
+    acked: Acked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answer(monkeypatch, {"verdict": Verdict.INCONCLUSIVE, "headline": "no fault had any effect"})
+    acked("fuzz", "--seeds", "2")
+    shutil.copytree("runs/latest", "killed", ignore=shutil.ignore_patterns("batch.json"))
+    code, out, _ = acked("check", "killed")
+    assert code == 2 and "Inconclusive seeds\n- 2 seeds, such as seed-1: no fault had any effect" in out
 
 
 def test_resumed_fuzzing_may_take_more_seeds_but_no_other_fuzz_target(

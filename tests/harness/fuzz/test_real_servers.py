@@ -84,10 +84,6 @@ def test_faults_last_as_long_as_the_timeouts_of_the_system() -> None:
     assert {step.wait_s for each in slow for step in each.faults} == {None, 21}
     lengths = [step.for_s for each in slow for step in each.faults]
     assert max(lengths) > 28 and any(abs(length - 14) <= 0.6 for length in lengths)
-    fuzz_target = target.fuzz_target(system="redis")
-    for parent in slow:
-        child = scenarios.mutate(parent, 1, fuzz_target)
-        assert len({step.at_s for step in parent.faults} - {step.at_s for step in child.faults}) <= 1
 
 
 @pytest.mark.parametrize("repeated", [0, 3])

@@ -12,7 +12,7 @@ from harness.batch import batch_directory
 from harness.batch.attempts import Attempts
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose
-from harness.fuzz.search import ROUND, Fuzzing, FuzzResult
+from harness.fuzz.search import Fuzzing, FuzzResult
 from harness.history.record.result import RootCause
 from harness.run.interrupts import Interrupts
 from harness.scenario import scenario_file
@@ -26,19 +26,17 @@ SKIPPED = {**INCONCLUSIVE, "skipped": "no such fault"}
 
 
 def rule(planned: PlannedRun) -> dict[str, Any]:
-    """Two kinds of violations, an error, and a seed that proves nothing. Only some seeds show a new feature."""
-    seed = planned.scenario.seed
-    features = {"features": (f"elected by election, {seed // 2}", "started whole; always")}
-    match seed:
+    """Two kinds of violations, an error, and a seed that proves nothing."""
+    match planned.scenario.seed:
         case 3 | 5 | 8:
-            return {"keys": ("copies/a",), **features}
+            return {"keys": ("copies/a",)}
         case 6:
-            return {"keys": ("copies/b",), **features}
+            return {"keys": ("copies/b",)}
         case 7:
             return ERRORED
         case 9:
             return {**INCONCLUSIVE, "headline": "no fault bit"}
-    return features
+    return {}
 
 
 def fuzz(directory: Path, maker: Attempts, seeds: int = 10, **options: Any) -> FuzzResult:
@@ -57,10 +55,6 @@ def test_fuzzing_sums_up_and_groups_violations_by_their_key(tmp_path: Path) -> N
         ("1 seed, such as seed-7: odd",),
         ("1 seed, such as seed-9: no fault bit",),
     ]
-    assert {each.kind: each.features for each in result.coverage} == {
-        "elected by election": 6,
-        "started whole": 1,
-    }
 
 
 def test_fuzzing_that_ran_too_few_seeds_does_not_pass(tmp_path: Path) -> None:
@@ -127,34 +121,26 @@ def test_fuzzing_without_a_seed_does_not_pass(tmp_path: Path) -> None:
     assert fuzz(tmp_path, RuledRuns(), 0).verdict is Verdict.INCONCLUSIVE
 
 
-@pytest.mark.parametrize("stop_after", [3, 2 * ROUND + 5])
-def test_resumed_fuzzing_tries_the_same_scenarios_as_one_that_never_stopped(
-    tmp_path: Path, stop_after: int
-) -> None:
-    seeds, straight, before, after = (
-        3 * ROUND + 20,
-        RuledRuns(rule),
-        RuledRuns(rule, stop_after),
-        RuledRuns(rule),
-    )
+def test_resumed_fuzzing_tries_the_same_scenarios_as_one_that_never_stopped(tmp_path: Path) -> None:
+    seeds, straight, before, after = 20, RuledRuns(rule), RuledRuns(rule, 3), RuledRuns(rule)
     whole = fuzz(tmp_path / "whole", straight, seeds)
-    assert any(each.scenario != scenarios.scenario(each.scenario.seed, FUZZ_TARGET) for each in straight.made)
+    assert all(each.scenario == scenarios.scenario(each.scenario.seed, FUZZ_TARGET) for each in straight.made)
     assert fuzz(tmp_path / "part", before, seeds, jobs=3).interrupted
     rest = fuzz(tmp_path / "part", after, seeds, jobs=2)
     assert before.made + after.made == straight.made
-    assert (rest.verdicts, rest.coverage, rest.headline) == (whole.verdicts, whole.coverage, whole.headline)
+    assert (rest.verdicts, rest.headline) == (whole.verdicts, whole.headline)
 
 
 @pytest.mark.slow
-def test_a_violation_that_missed_the_journal_guides_the_resumed_search(tmp_path: Path) -> None:
+def test_a_violation_that_missed_the_journal_is_recovered_on_resume(tmp_path: Path) -> None:
     fuzz_target = FuzzTarget(
         faults=("kill",), nodes=3, settings={"bug": "ack-before-local-flush"}, span_s=3.0
     )
     whole = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, Attempts(Interrupts()))
-    assert whole.coverage and whole.findings[0].example.directory == "test_cases/seed-2"
+    assert whole.findings[0].example.directory == "test_cases/seed-2"
     next(tmp_path.glob("*.jsonl")).write_bytes(b"")
     resumed = run_suite(Fuzzing(fuzz_target, first=2, limit=1), tmp_path, maker := RuledRuns())
-    assert (maker.made, resumed.verdict, resumed.coverage) == ([], Verdict.FAILED, whole.coverage)
+    assert (maker.made, resumed.verdict) == ([], Verdict.FAILED)
 
 
 def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:

@@ -12,11 +12,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from harness.analysis.run_analysis import analyze
-from harness.batch import attempts, simulation
-from harness.fuzz.search import Search
+from harness.fuzz.search import plan_runs
 from harness.history.record.recording import Recording
 from harness.history.record.result import RootCause
 from harness.history.record.summary import summarize
@@ -38,19 +35,15 @@ def failed_runs(bug: str, directory: Path, runs: int = RUNS) -> Runs:
     """Return the causes of each failed run in `directory`/`bug`. If that directory is missing, fuzz to fill it."""
     if not (directory / bug).exists():
         search, unfinished = (
-            Search(target.planted(target.of(bug)), first=1, limit=SEEDS),
+            plan_runs(target.planted(target.of(bug)), first=1, limit=SEEDS),
             directory / f"{bug}.part",
         )
         shutil.rmtree(unfinished, ignore_errors=True)
         unfinished.mkdir(parents=True)
-        while runs and (planned := search.next()):
+        while runs and (planned := next(search, None)):
             (run := unfinished / planned.name).mkdir()
             (run / "scenario.yaml").write_text(scenario_file.dump(planned.scenario))
-            summary = summarize(
-                lifecycle.perform(recording := Recording(run, planned.scenario)), directory=None
-            )
-            entry = attempts.entry_of(planned, summary, run, 0.0)
-            search.take(planned, replace(entry, features=simulation.features_of(recording)))
+            summary = summarize(lifecycle.perform(Recording(run, planned.scenario)), directory=None)
             if summary.verdict is Verdict.FAILED:
                 runs -= 1
             else:

@@ -23,7 +23,7 @@ from harness.cli import batch_options, batches, options
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
 from harness.errors import UsageError
-from harness.fuzz.search import Search
+from harness.fuzz.search import plan_runs
 from harness.history.record.batch_result import BatchResult, Section, TestCaseResult, TestCaseState
 from harness.scenario import assembly, scenario
 from harness.scenario.generated import fault_steps, scenarios, target
@@ -133,6 +133,9 @@ class _Seeds:
         self.found = False
         self.left_s = time_s or math.inf
 
+    def next(self) -> PlannedRun | None:
+        return self.source.next() if isinstance(self.source, Rehearsal) else next(self.source, None)
+
     def is_over(self) -> bool:
         hopeless = self.errors == self.runs >= HOPELESS
         return self.found or hopeless or self.left_s <= 0
@@ -171,7 +174,7 @@ class SelfTesting:
         while self._left:
             search = self._left[0]
             if not search.is_over():
-                if planned := search.source.next():
+                if planned := search.next():
                     search.running += 1
                     planned = replace(
                         planned,
@@ -196,7 +199,9 @@ class SelfTesting:
             search.runs += 1
             search.errors += entry.summary.verdict is Verdict.ERROR
             search.found |= entry.summary.verdict is Verdict.FAILED and planned.test_case != CORRECT
-        return search.source.take(planned, entry)
+        if isinstance(search.source, Rehearsal):
+            search.source.take(planned, entry)
+        return entry
 
     def conclude(self, batch: Batch) -> SelfTest:
         """Return the result, which fails if there is a false positive or too few bugs are found."""
@@ -337,14 +342,14 @@ def missing_fault(bug: Bug, fuzz_target: FuzzTarget) -> str | None:
     )
 
 
-def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Search | Rehearsal:
+def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Iterator[PlannedRun] | Rehearsal:
     """Return the search of one test case. Real machines get short runs, and rehearsals of the bugs."""
     if assembly.is_simulator(fuzz_target.backend):
-        return Search(fuzz_target, first=first, limit=limit)
+        return plan_runs(fuzz_target, first=first, limit=limit)
     faults = tuple(name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking))
     fuzz_target = replace(fuzz_target, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)
     rehearsed = BUG in fuzz_target.settings and assembly.can_simulate(fuzz_target.system)
-    return (Rehearsal if rehearsed else Search)(fuzz_target, first=first, limit=limit)
+    return (Rehearsal if rehearsed else plan_runs)(fuzz_target, first=first, limit=limit)
 
 
 def _deciding(hunts: Sequence[Hunt], needed: int) -> Sequence[Hunt]:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from harness.batch.records import JournalEntry
 from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
-from harness.fuzz.search import Search
+from harness.fuzz.search import plan_runs
 from harness.randomness import derive
 from harness.scenario import scenario
 from harness.scenario.generated.scenarios import FuzzTarget
@@ -54,7 +54,7 @@ class Rehearsal:
 
     def __init__(self, fuzz_target: FuzzTarget, *, first: int, limit: int | None = None) -> None:
         self._fuzz_target = fuzz_target
-        self._search = Search(replace(fuzz_target, backend=scenario.SIMULATOR, rate=RATE), first=first)
+        self._search = plan_runs(replace(fuzz_target, backend=scenario.SIMULATOR, rate=RATE), first=first)
         self._left = limit
         self._generated = 0
         self._again: deque[PlannedRun] = deque()
@@ -80,10 +80,10 @@ class Rehearsal:
             if not runs:
                 self._waiting.pop(0)
             return planned
-        simulated = self._again.popleft() if self._again else self._search.next()
-        return simulated and replace(simulated, purpose=Purpose.AUXILIARY)
+        simulated = self._again.popleft() if self._again else next(self._search)
+        return replace(simulated, purpose=Purpose.AUXILIARY)
 
-    def take(self, planned: PlannedRun, entry: JournalEntry) -> JournalEntry:
+    def take(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Take the result of a run."""
         seed, failed = planned.scenario.seed, entry.summary.verdict is Verdict.FAILED
         if planned.purpose is not Purpose.AUXILIARY:
@@ -92,7 +92,6 @@ class Rehearsal:
         elif seed in self._origins:
             self._take_rehearsal(self._origins[seed], planned if failed else None)
         else:
-            self._search.take(planned, entry)
             self._generated += 1
             if failed:
                 checks = entry.summary.checks
@@ -101,7 +100,6 @@ class Rehearsal:
                 )
             elif self._generated % UNREHEARSED == 0:
                 self._enqueue(0, [planned])
-        return replace(entry, features=())
 
     def _rehearse(self, planned: PlannedRun, kind: tuple[str, ...]) -> None:
         seed = planned.scenario.seed

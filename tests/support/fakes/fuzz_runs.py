@@ -31,7 +31,6 @@ def outcome(
     directory: Path = Path("absent"),
     *,
     keys: tuple[str, ...] = (),
-    features: tuple[str, ...] = (),
     **fields: Any,
 ) -> JournalEntry:
     """Return a run of one second. It passes, unless it has the `keys` of violations or other `fields`."""
@@ -48,7 +47,7 @@ def outcome(
         ),
         checks=tuple(CheckLine(checker=key.split("/")[0], verdict=verdict, summary="") for key in keys),
     )
-    return replace(attempts.entry_of(planned, replace(summary, **fields), directory, 1.0), features=features)
+    return attempts.entry_of(planned, replace(summary, **fields), directory, 1.0)
 
 
 class RuledRuns(Attempts):

@@ -47,17 +47,6 @@ def test_there_are_enough_nodes_for_the_confirmations_that_are_wanted():
     assert {generated_scenarios.scenario(seed, fuzz_target).nodes for seed in SEEDS} == {3, 4, 5}
 
 
-def test_mutated_scenarios_are_valid_and_differ_in_their_faults():
-    changed = 0
-    for seed in SEEDS:
-        parent = generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget())
-        child = generated_scenarios.mutate(parent, seed + 1000, generated_scenarios.FuzzTarget())
-        assert scenario_file.parse(scenario_file.dump(child), f"seed {seed}") == child
-        assert (child.mode, child.settings, child.nodes) == (parent.mode, parent.settings, parent.nodes)
-        changed += child.faults != parent.faults
-    assert changed > 0.9 * len(SEEDS)
-
-
 def test_seeds_differ_in_mode_and_in_the_kinds_of_faults():
     scenarios = [generated_scenarios.scenario(seed, generated_scenarios.FuzzTarget()) for seed in SEEDS]
     assert {scenario.mode for scenario in scenarios} == set(Mode)

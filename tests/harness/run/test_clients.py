@@ -1,6 +1,5 @@
 import asyncio
 import gc
-import itertools
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from harness.errors import DirectoryError, OperationFailed, UsageError
 from harness.history.history import Invocation, Operation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
-from harness.run.clients import LONGEST_BACKOFF_S, ClientRunner
+from harness.run.clients import ClientRunner
 from tests.support.fakes.small_disk import SmallDisk
 from tests.support.fakes.store import StubSystem, open_run, with_clients
 
@@ -386,26 +385,30 @@ def test_an_error_in_closing_a_client_is_ignored(path: Path, caplog: pytest.LogC
     assert not caplog.records, "no task's error was left for the loop to log"
 
 
-def test_calls_that_fail_at_once_back_off(path: Path) -> None:
-    async def refuse(client: Client, *args: Any) -> Reply:
-        raise OperationFailed("connection refused")
+def backoffs_ms(succeeds: list[bool], path: Path, monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Return the pauses that one worker requests if its calls have these outcomes, and all count as quick."""
+    pauses = []
 
-    span_ns = 300_000_000
-    done = drive(time_limit(always_call, span_ns), ClientFactory(refuse), path, workers=1)
-    # 2, 4, 8, 16, 32 ms, then 50 ms each
-    assert 5 <= len(done) <= 6 + span_ns / 1e9 / LONGEST_BACKOFF_S
+    async def record(runner: ClientRunner, worker: int, seconds: float) -> None:
+        pauses.append(seconds * 1000)
 
-
-def test_a_success_resets_the_backoff(path: Path) -> None:
-    numbers = itertools.count()
-
-    async def sometimes(client: Client, *args: Any) -> Reply:
-        if next(numbers) % 2:
-            raise OperationFailed("refused")
+    async def answer(client: Client, number: int) -> Reply:
+        if not succeeds[number]:
+            raise OperationFailed("connection refused")
         return Reply()
 
-    done = drive(time_limit(always_call, 300_000_000), ClientFactory(sometimes), path, workers=1)
-    assert len(done) > 40  # with pauses of 2 ms; with 50 ms each it would be twelve
+    monkeypatch.setattr("harness.run.clients.QUICK_NS", float("inf"))
+    monkeypatch.setattr(ClientRunner, "_sleep", record)
+    drive(numbered_calls(len(succeeds)), ClientFactory(answer), path, workers=1)
+    return pauses
+
+
+def test_calls_that_fail_at_once_back_off(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert backoffs_ms([False] * 7, path, monkeypatch) == [2, 4, 8, 16, 32, 50, 50]
+
+
+def test_a_success_resets_the_backoff(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert backoffs_ms([False, False, True, False], path, monkeypatch) == [2, 4, 2]
 
 
 def test_blocked_workers_poll_the_generator_again_when_an_operation_returns(path: Path) -> None:

@@ -3,6 +3,7 @@
 A run is inconclusive if no client write was acknowledged, or if one of the scenario's preconditions was not met.
 It is also inconclusive unless there is evidence that each fault took effect and was healed. However, an optional
 or fuzzer-generated fault is allowed to be idle (to have no effect) if another fault in the run took effect.
+A generated switchover may also remain unfinished if another fault was active at the same time.
 A violation that a checker finds makes the run fail regardless of these conditions.
 """
 
@@ -12,6 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from harness.api.checker import CheckResult, Finding, RecordedRun, inconclusive_finding, result_of
 from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import describe_unexpected_exits
+from harness.api.runbook import SWITCHOVER
 from harness.api.system import OPERATOR_WAITS
 from harness.history.history import Outcome
 from harness.history.record.result import FaultTally, PreconditionResult
@@ -135,6 +137,8 @@ def _plan_findings(
 ) -> Iterator[Finding]:
     stopped_ns = None if state is None else state.final_cut_ns or state.stopped_ns
     for injection in injections:
+        if generated and _is_disrupted_switchover(injection, injections, stopped_ns):
+            continue
         if not (injection.idle and (generated or injection.step in optional)):
             yield from _injection_findings(
                 injection, late=_is_late(injection, stopped_ns), generated=generated
@@ -146,6 +150,13 @@ def _plan_findings(
         yield inconclusive_finding("no fault had any effect while the clients ran", *missed)
     if missing := planned - sum(each.repeats is None for each in faults):
         yield inconclusive_finding(f"{missing} of {planned} faults were never injected")
+
+
+def _is_disrupted_switchover(one: Injection, injections: Sequence[Injection], stopped_ns: int | None) -> bool:
+    if one.fault != SWITCHOVER or one.injection_proven or one.error:
+        return False
+    others = (each for each in injections if each.injection_proven and not _is_late(each, stopped_ns))
+    return any(each.from_ns <= (one.until_ns or 0) and one.from_ns <= (each.until_ns or 0) for each in others)
 
 
 def _is_late(injection: Injection, stopped_ns: int | None) -> bool:

@@ -19,6 +19,7 @@ STEPS = (
 """What the operator does if the cluster cannot elect a primary."""
 
 PROMOTE = "promote"
+SWITCHOVER = "switchover"
 POWER_CUT = "power-cut"
 
 DESTROYS_DATA = (Effect.DISK_LOST, *UNRELIABLE_DISK)

@@ -18,6 +18,7 @@ from itertools import product
 
 from msgspec.structs import replace
 
+from harness.api.injection import DAMAGE
 from harness.api.planning import ONE, SOON_S
 from harness.api.runbook import PROMOTE
 from harness.scenario import assembly
@@ -100,7 +101,24 @@ class Planner:
             steps.append(self._chains.removal(draws.choice(("replica", "replicas")), at_s, for_s))
         if self._steps.triggers and draws.chance(TRIGGERED):
             steps += [self._triggered(self._moment_s(steps)) for _ in range(1 + draws.below(MOST_TRIGGERS))]
-        return ordered(_stretched(steps, self._steps.scale))
+        return ordered(_stretched(list(self._expose_damage(steps)), self._steps.scale))
+
+    def _expose_damage(self, steps: Sequence[FaultStep]) -> Iterator[FaultStep]:
+        """Yield the steps, but heal a damaged disk last, and restart its node before that.
+
+        A server notices damage only when it starts, and the heal replaces only a disk that the server has refused.
+        A node that first restarted after the heal would stay down, which makes the run inconclusive.
+        """
+        last_s = max(map(ends_at_s, steps))
+        crash = next(kind for kind in self._steps.kinds if in_fuzzing()[kind].crash)
+        for step in steps:
+            if set(DAMAGE).isdisjoint(assembly.fault(step).effects or ()):
+                yield step
+            else:
+                yield replace(step, for_s=last_s + FAILOVER_S - step.at_s, bind="damaged")
+                yield FaultStep(
+                    fault=crash, target="$damaged", at_s=min(last_s, self._steps.end_s), for_s=NEAR_S
+                )
 
     def _moment_s(self, steps: Sequence[FaultStep]) -> float:
         """Choose a time just before one of the steps begins or ends, which is when rare messages are sent."""

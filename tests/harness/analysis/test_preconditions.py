@@ -170,3 +170,12 @@ def test_a_generated_fault_without_evidence_of_injection_or_heal_is_inconclusive
 def test_the_summary_names_the_first_unmet_precondition_and_counts_the_others() -> None:
     result = check_preconditions(None, [replace(INJECTION, error="no")], acknowledged=0, planned=1)
     assert result.summary == "the harness was killed before the run was over, and 2 more"
+
+
+def test_a_generated_switchover_may_remain_unfinished_only_during_another_fault() -> None:
+    switchover = replace(INJECTION, fault="switchover", injected=(UNSEEN,))
+    assert not problems(FINISHED, INJECTION, switchover, generated=True)
+    assert problems(FINISHED, INJECTION, switchover)
+    later = replace(INJECTION, from_ns=4, injected_ns=5, until_ns=6)
+    for other in (IDLE, switchover, later, replace(INJECTION, injected_ns=9)):
+        assert problems(FINISHED, other, switchover, generated=True)

@@ -49,3 +49,10 @@ def test_the_digest_changes_with_any_file_of_a_recording(tmp_path: Path) -> None
             seen.add(simulation.digest(tmp_path))
     (tmp_path / "logs/n1/x").rename(tmp_path / "logs/n1/y")
     assert len({*seen, simulation.digest(tmp_path)}) == 12
+
+
+def test_a_node_with_generated_bit_rot_is_rebuilt_before_the_run_ends() -> None:
+    generated = scenario(2033, FuzzTarget())
+    assert any(step.fault == "bit-rot" for step in generated.faults), "choose a seed that generates bit-rot"
+    reply = simulate(generated, with_files=True)
+    assert reply.summary.verdict is Verdict.PASSED and b"on a blank disk" in reply.files["injections.jsonl"]

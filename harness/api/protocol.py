@@ -23,6 +23,8 @@ class ProtocolSearch(Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     seed: int = 0
     schedules: int = 1
     shrink: bool = False
+    expect_no_loss: bool = False
+    """Whether a lost write is a violation even if the mode permits the loss."""
     replay: Mapping[str, Any] | None = None
 
 
@@ -43,6 +45,8 @@ class ProtocolOutcome(Struct, frozen=True, kw_only=True):
     acknowledged: int
     reached: tuple[str, ...]
     violation: ProtocolViolation | None
+    missed: tuple[str, ...] = ()
+    """A sentence for each fault of a replay that was not injected. Such a replay cannot pass."""
 
 
 class ProtocolSimulator(ABC):

@@ -42,11 +42,14 @@ def searches(
     first: int,
     *,
     shrink: bool,
+    expect_no_loss: bool = False,
 ) -> Iterator[PlannedRun]:
     """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator."""
     for seed in itertools.count(first) if modes and assembly.protocol_simulator(system) else ():
         search = ProtocolSearch(system=system, mode=modes[seed % len(modes)], settings=settings, nodes=nodes)
-        yield _plan(replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink))
+        yield _plan(
+            replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink, expect_no_loss=expect_no_loss)
+        )
 
 
 def replay(path: Path, changes: Sequence[Override]) -> PlannedRun:

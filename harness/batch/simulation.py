@@ -144,11 +144,12 @@ def _search_protocol(scenario: Scenario, search: ProtocolSearch) -> SimulationRe
     if (simulator := assembly.protocol_simulator(search.system)) is None:
         raise HarnessError(f"{search.system} has no protocol simulator")
     outcome = simulator.search(search)
+    gaps = outcome.missed if outcome.acknowledged else ("no write was acknowledged",)
     summary = replace(
         summarize(unchecked_result(scenario), directory=None),
         system=search.system,
-        verdict=Verdict.PASSED if outcome.acknowledged else Verdict.INCONCLUSIVE,
-        headline="no invariant was violated" if outcome.acknowledged else "no write was acknowledged",
+        verdict=Verdict.INCONCLUSIVE if gaps else Verdict.PASSED,
+        headline="; ".join(gaps) or "no invariant was violated",
         acknowledged=outcome.acknowledged,
         failovers=outcome.elections,
     )

@@ -98,7 +98,10 @@ class Verification(ListedRuns[VerifyRun]):
         """Return a run of the protocol simulator for each mode. With `any_size`, it varies the number of nodes."""
         plan, modes = self._plan, tuple(self._settings)
         nodes, settings = None if any_size else plan.nodes, next(iter(self._settings.values()), {})
-        runs = protocol.searches(plan.system, modes, settings, nodes, plan.seed * len(modes), shrink=shrink)
+        first = plan.seed * len(modes)
+        runs = protocol.searches(
+            plan.system, modes, settings, nodes, first, shrink=shrink, expect_no_loss=plan.expect_no_loss
+        )
         return list(islice(runs, len(modes)))
 
     def next(self, left_s: float, busy: Collection[str]) -> VerifyRun | None:

@@ -1,6 +1,7 @@
 """Runs one schedule: injects its faults, records the states that the nodes reach, and checks the recovery."""
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from nodes.protocol_sim.clients import Clients
@@ -32,7 +33,6 @@ SENTENCES = {
     Action.BURST: "Send a burst of requests to {nodes}.",
     Action.QUIET: "Send no writes for {ms} ms.",
 }
-_ROLES = ("primary", "replicas", "all", "self", "peer", "others")
 _EVENTS = {
     "elected": "{node} becomes the primary of epoch {epoch} with {log_offset} entries.",
     "truncated": "{node} truncates entries {first} to {last}.",
@@ -58,9 +58,10 @@ class Visit(NamedTuple):
 class Execution:
     """Runs a schedule on the store in the directory `code`, until its end or the first `violation`."""
 
-    def __init__(self, schedule: Schedule, code: str) -> None:
-        self.schedule = schedule
+    def __init__(self, schedule: Schedule, code: str, *, expect_no_loss: bool = False) -> None:
+        self.schedule, self._code = schedule, code
         self.cluster = Cluster(schedule.seed, schedule.nodes, schedule.settings, code)
+        self.cluster.invariants.expect_no_loss = expect_no_loss
         self.clients = Clients(self.cluster)
         self.states: dict[State, Visit] = {}
         self.violation: Violation | None = None
@@ -75,6 +76,16 @@ class Execution:
             self._run()
         except Violation as violation:
             self.violation = violation
+
+    def repeat(self, schedule: Schedule) -> "Execution":
+        """Run another schedule with the same code and the same invariants."""
+        return Execution(schedule, self._code, expect_no_loss=self.cluster.invariants.expect_no_loss)
+
+    def missed(self) -> Iterator[str]:
+        """Describe each fault of the schedule that was not injected."""
+        for fault in Counter(self.schedule.faults) - Counter(self.injected):
+            name = f"{fault.action} {fault.trigger}".strip()
+            yield f"the fault {name} at {fault.at_ms} ms was never injected"
 
     def steps(self) -> tuple[tuple[int, str], ...]:
         """Describe the cluster, the injected faults, the important node events and the violation."""
@@ -96,8 +107,6 @@ class Execution:
         cluster.on_step = self._on_step
         cluster.slow_messages, cluster.slow_flushes = self.schedule.slow_messages, self.schedule.slow_flushes
         for fault in self.schedule.faults:
-            if unknown := set(fault.target.split("+")).difference(cluster.names, _ROLES):
-                raise ValueError(f"the fault at {fault.at_ms} ms has the unknown target {min(unknown)!r}")
             cluster.at(max(cluster.now, fault.at_ms * MS), None, self._arm, fault)
         self._send_requests()
         cluster.run(max(0, self.schedule.end_ms * MS - cluster.now))

@@ -85,6 +85,8 @@ class Invariants:
         self.entries: dict[Place, Entry] = {(0, 0): Entry(b"", (0, 0), {}, {})}
         self.logged: set[int] = set()
         """The field `attempt` of each request that has reached a log."""
+        self.expect_no_loss = False
+        """Whether to forbid the losses that the mode and the settings permit."""
         self.overridden = False
         """Whether an operator has promoted a node without an election. Any write may be lost after that."""
         self.rolled_back = False
@@ -135,7 +137,8 @@ class Invariants:
             elif kind == "Report" and event["event"] == "elected":
                 # Permit losses now, because the node may store its promotion and crash before it reports it.
                 self.overridden |= event["cause"] == "operator"
-                if self.overridden or (event["gave_up_on"] and self._settings.give_up_after_ns):
+                gave_up = event["gave_up_on"] and self._settings.give_up_after_ns
+                if self.overridden or (gave_up and not self.expect_no_loss):
                     self._committed, self.rolled_back = {}, True
             elif kind == "Report" and event["event"] == "restored" and self._degraded:
                 latest = event["epoch"] == self.newest and not self.rolled_back
@@ -208,7 +211,7 @@ class Invariants:
         failover = not settings.leads(core.name, previous) and self._succeeds.get(epoch) != previous
         for each, last in self._committed.items():
             if log.get(each, 0) < last:
-                if not (failover and settings.mode == Mode.ASYNC):
+                if self.expect_no_loss or not (failover and settings.mode == Mode.ASYNC):
                     raise Violation(
                         "lost-write", f"{core.name} was elected without entry {last} of epoch {each}."
                     )
@@ -250,7 +253,10 @@ class Invariants:
         self.check_lease(name, epoch)
         if self._has(self.newest, place):
             self._committed[epoch] = max(index, self._committed.get(epoch, 0))
-        elif self.overridden or any(self._has(later, place) for later in self._inherited if later > epoch):
+        elif self.overridden or (
+            not self.expect_no_loss
+            and any(self._has(later, place) for later in self._inherited if later > epoch)
+        ):
             self.rolled_back = True
         else:
             raise Violation(

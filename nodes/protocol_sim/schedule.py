@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness.randomness import Draws
+from harness.text import suggest
 from nodes.protocol_sim.cluster import node_settings
 from nodes.reference.triggers import TRIGGERS
 
@@ -76,6 +77,7 @@ class Schedule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 START_MS = 200
 """The time by which the cluster has formed."""
 
+_ROLES = ("primary", "replicas", "all", "self", "peer", "others")
 _TIMEOUTS = ("heartbeat_ms", "lease_ms", "election_ms")
 _TIMEOUTS_MS = ((100, 250, 300), (150, 390, 400), (150, 320, 400))
 _LONGEST_SETTING_MS = 2000
@@ -114,6 +116,23 @@ def kept_settings(given: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in given.items()
         if name not in _TIMEOUTS
     }
+
+
+def check_names(schedule: Schedule) -> None:
+    """Raise ValueError if a fault has an unknown target, node or trigger."""
+    nodes = [f"n{number}" for number in range(1, schedule.nodes + 1)]
+    for fault in schedule.faults:
+        # The triggers of system calls contain the names of files, so there is no list of them.
+        listed = fault.trigger and not fault.trigger.startswith("before-disk-")
+        for kind, names, known in (
+            ("target", fault.target.split("+"), (*nodes, *_ROLES)),
+            ("node", [fault.on] if fault.on else [], nodes),
+            ("trigger", [fault.trigger] if listed else [], TRIGGERS),
+        ):
+            for name in sorted(set(names).difference(known)):
+                raise ValueError(
+                    f"the fault at {fault.at_ms} ms has the unknown {kind} {name!r}{suggest(name, known)}"
+                )
 
 
 def generate(draws: Draws, nodes: int | None, given: Mapping[str, Any]) -> Schedule:

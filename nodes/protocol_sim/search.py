@@ -16,7 +16,14 @@ from harness.api import ProtocolOutcome, ProtocolSearch, ProtocolSimulator, Prot
 from harness.randomness import Draws
 from nodes.protocol_sim.execution import Execution, State, Visit
 from nodes.protocol_sim.invariants import TITLES
-from nodes.protocol_sim.schedule import OPTIONAL_SETTINGS, Schedule, branch, generate, kept_settings
+from nodes.protocol_sim.schedule import (
+    OPTIONAL_SETTINGS,
+    Schedule,
+    branch,
+    check_names,
+    generate,
+    kept_settings,
+)
 from nodes.reference.triggers import STEPS
 from nodes.systems.planting import store_code
 
@@ -41,25 +48,17 @@ class StoreSimulator(ProtocolSimulator):
 
     def search(self, request: ProtocolSearch) -> ProtocolOutcome:
         """Run schedules until one violates an invariant."""
-        code, given = store_code(request.settings), {"mode": request.mode.value, **request.settings}
-        runs: Iterable[Execution]
-        if request.replay is None:
-            runs = islice(explore(request.seed, request.nodes, given, code), request.schedules)
-        else:
-            schedule = msgspec.convert(request.replay, Schedule)
-            runs = [
-                Execution(replace(schedule, settings={**schedule.settings, **kept_settings(given)}), code)
-            ]
+        missed: list[str] = []
         elections, acknowledged, states, violation = 0, 0, set[State](), None
-        for run in runs:
+        for run in _runs(request):
             elections += sum(event.get("cause") == "election" for event in run.cluster.events)
             acknowledged += len(run.clients.acks)
             states.update(run.states)
+            if request.replay is not None:
+                missed += run.missed()
             if run.violation:
-                shortest, invariant = (
-                    shrink(run, given, code) if request.shrink else run,
-                    run.violation.invariant,
-                )
+                invariant = run.violation.invariant
+                shortest = shrink(run, request.settings, SHRINK_RUNS if request.shrink else 1)
                 violation = ProtocolViolation(
                     invariant=invariant,
                     title=TITLES[invariant],
@@ -69,8 +68,25 @@ class StoreSimulator(ProtocolSimulator):
                 break
         reached = tuple(sorted(set(map(_describe, states)).intersection(self.states)))
         return ProtocolOutcome(
-            elections=elections, acknowledged=acknowledged, reached=reached, violation=violation
+            elections=elections,
+            acknowledged=acknowledged,
+            reached=reached,
+            violation=violation,
+            missed=tuple(missed),
         )
+
+
+def _runs(request: ProtocolSearch) -> Iterable[Execution]:
+    code, given = store_code(request.settings), {"mode": request.mode.value, **request.settings}
+    if request.replay is not None:
+        schedule = msgspec.convert(request.replay, Schedule)
+        check_names(schedule)
+        schedule = replace(schedule, settings={**schedule.settings, **kept_settings(given)})
+        return [Execution(schedule, code, expect_no_loss=request.expect_no_loss)]
+    if request.expect_no_loss:
+        given.setdefault("give_up_after_ms", 0)  # only the user may choose a setting that loses writes
+    runs = explore(request.seed, request.nodes, given, code, expect_no_loss=request.expect_no_loss)
+    return islice(runs, request.schedules)
 
 
 def _describe(state: State) -> str:
@@ -80,7 +96,9 @@ def _describe(state: State) -> str:
     return ", ".join((f"{step}: {role.lower()}", *compress(("degraded", "flush pending"), flags)))
 
 
-def explore(seed: int, nodes: int | None, settings: Mapping[str, Any], code: str) -> Iterator[Execution]:
+def explore(
+    seed: int, nodes: int | None, settings: Mapping[str, Any], code: str, *, expect_no_loss: bool = False
+) -> Iterator[Execution]:
     """Yield an endless sequence of finished runs, which depends only on the arguments."""
     draws = Draws(seed)
     counts: Counter[State] = Counter()
@@ -94,7 +112,7 @@ def explore(seed: int, nodes: int | None, settings: Mapping[str, Any], code: str
             schedule = branch(draws, parent, visit.at_ms, visit.node, state[0])
         else:
             schedule = generate(draws, nodes, settings)
-        yield (run := Execution(schedule, code))
+        yield (run := Execution(schedule, code, expect_no_loss=expect_no_loss))
         for state, visit in run.states.items():
             counts[state] += 1
             if visit.at_ms <= LATEST_BRANCH_MS and draws.below(counts[state]) == 0:  # reservoir sampling
@@ -106,16 +124,20 @@ def _group(state: State) -> str:
     return state[0] if state[0] in STEPS else state[0].split("-")[1]
 
 
-def shrink(run: Execution, given: Mapping[str, Any], code: str) -> Execution:
-    """Return the simplest run found that violates the same invariant and keeps the `given` settings."""
+def shrink(run: Execution, given: Mapping[str, Any], limit: int = SHRINK_RUNS) -> Execution:
+    """Return the simplest run found that violates the same invariant and keeps the `given` settings.
+
+    At most `limit` schedules are tried. The first one only omits the faults that were not injected, because they
+    would make a replay on corrected code inconclusive.
+    """
     assert run.violation, "only a violation can be shrunk"
     invariant, tried = run.violation.invariant, list[Schedule]()
-    while len(tried) < SHRINK_RUNS:
+    while len(tried) < limit:
         schedule = next((each for each in _simpler(run, given) if each not in tried), None)
         if schedule is None:
             break
         tried.append(schedule)
-        trial = Execution(schedule, code)
+        trial = run.repeat(schedule)
         if trial.violation and trial.violation.invariant == invariant:
             run = trial
     return run
@@ -123,8 +145,7 @@ def shrink(run: Execution, given: Mapping[str, Any], code: str) -> Execution:
 
 def _simpler(run: Execution, given: Mapping[str, Any]) -> Iterator[Schedule]:
     schedule, faults = run.schedule, run.schedule.faults
-    if len(run.injected) < len(faults):
-        yield replace(schedule, faults=tuple(each for each in faults if each in run.injected))
+    yield replace(schedule, faults=tuple(each for each in faults if each in run.injected))
     size = len(faults)
     while size:
         for start in reversed(range(0, len(faults), size)):

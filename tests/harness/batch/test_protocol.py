@@ -51,7 +51,7 @@ def saved(directory: str = "runs/latest") -> dict[str, Any]:
     return json.loads(Path(directory, "batch.json").read_text())
 
 
-@pytest.mark.parametrize("command", [VERIFY, FUZZ])
+@pytest.mark.parametrize("command", [VERIFY, (*FUZZ, "--no-shrink")])
 def test_a_violation_fails_the_command_and_the_printed_command_replays_it(
     acked: Acked, command: tuple[str, ...]
 ) -> None:
@@ -110,3 +110,34 @@ def test_check_lists_what_a_killed_verify_did_not_run(acked: Acked, monkeypatch:
     states = {each["name"]: each["state"] for each in json.loads(out)["test_cases"]}
     assert code == 2 and PROTOCOL in states
     assert states == {each["name"]: each["state"] for each in saved()["test_cases"]}
+
+
+@pytest.mark.parametrize(
+    "change,verdict,message",
+    [
+        ({}, "passed", ""),
+        ({"target": "primry"}, "error", "unknown target 'primry'"),
+        ({"on": "n4"}, "error", "unknown node 'n4'"),
+        ({"trigger": "after-send-apend"}, "error", "did you mean 'after-send-append'?"),
+        ({"trigger": "after-send-take-over"}, "inconclusive", "after-send-take-over at 300 ms was never"),
+        ({"trigger": "before-disk-renam"}, "inconclusive", "never injected"),
+        ({"trigger": "", "at_ms": 500_000}, "inconclusive", "never injected"),
+    ],
+)
+def test_a_replay_passes_only_if_its_faults_were_injected(
+    acked: Acked, change: dict[str, Any], verdict: str, message: str
+) -> None:
+    fault = {"at_ms": 300, "action": "kill", "target": "self", "for_ms": 50, "trigger": "after-send-append"}
+    schedule = {"seed": 1, "nodes": 3, "settings": {"segment_kb": 4}, "interval_ms": 50, "end_ms": 900}
+    search = {"system": "reference", "mode": "quorum", "replay": schedule | {"faults": [fault | change]}}
+    Path("x.schedule.json").write_text(json.dumps(search))
+    _, out = acked("run", "x.schedule.json")
+    assert saved()["verdict"] == verdict and message in " ".join(out.split())
+
+
+def test_expect_no_loss_applies_to_the_search_and_to_its_replay(acked: Acked) -> None:
+    command = ("verify", "--backend=sim", "--mode=async", "--no-shrink")
+    assert "Protocol simulation: passed" in acked(*command)[1]
+    code, out = acked(*command, "--expect-no-loss")
+    assert code == 1 and [each["key"] for each in saved()["findings"]] == [f"{PROTOCOL}/lost-write"]
+    assert acked(*shlex.split(re.findall(r"repeat +acked (.*)", out)[0]))[0] == 1

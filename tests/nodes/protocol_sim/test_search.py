@@ -73,7 +73,7 @@ def test_each_invariant_catches_a_planted_bug(invariant: str) -> None:
 
 def test_a_finding_shrinks_and_replays_exactly() -> None:
     run, code = first_violation("lost-write")
-    short = shrink(run, {}, code)
+    short = shrink(run, {})
     assert len(short.schedule.faults) <= 4 < len(run.schedule.faults)
     again = Execution(msgspec.json.decode(msgspec.json.encode(short.schedule), type=Schedule), code)
     assert again.violation and again.violation.invariant == "lost-write"
@@ -120,6 +120,16 @@ def test_generated_schedules_keep_the_given_settings() -> None:
         )
 
 
-def test_a_fault_with_an_unknown_target_is_an_error() -> None:
-    with pytest.raises(ValueError, match="unknown target 'primry'"):
-        run_faults(Fault(at_ms=300, action=Action.KILL, target="primry", for_ms=100))
+@pytest.mark.parametrize("expect_no_loss", [False, True])
+def test_a_loss_after_the_replicas_give_up_is_a_violation_only_if_no_loss_is_expected(
+    expect_no_loss: bool,
+) -> None:
+    schedule = run_faults(
+        Fault(at_ms=300, action=Action.FLUSH_STALL, target="replicas", for_ms=1000),
+        Fault(at_ms=1000, action=Action.POWER_CUT, target="n1", for_ms=8000),
+        Fault(at_ms=1000, action=Action.POWER_CUT, target="replicas", for_ms=100),
+        mode="semi_sync_memory",
+        give_up_after_ms=600,
+    ).schedule
+    violation = Execution(schedule, OWN_CODE, expect_no_loss=expect_no_loss).violation
+    assert (violation and violation.invariant) == ("lost-write" if expect_no_loss else None)

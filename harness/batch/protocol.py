@@ -42,11 +42,14 @@ def searches(
     first: int,
     *,
     shrink: bool,
+    expect_no_loss: bool = False,
 ) -> Iterator[PlannedRun]:
     """Yield a run for each seed from `first` on, or nothing if the system has no protocol simulator."""
     for seed in itertools.count(first) if modes and assembly.protocol_simulator(system) else ():
         search = ProtocolSearch(system=system, mode=modes[seed % len(modes)], settings=settings, nodes=nodes)
-        yield _plan(replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink))
+        yield _plan(
+            replace(search, seed=seed, schedules=SCHEDULES, shrink=shrink, expect_no_loss=expect_no_loss)
+        )
 
 
 def replay(path: Path, changes: Sequence[Override]) -> PlannedRun:
@@ -112,9 +115,9 @@ class WithProtocol:
         if planned.protocol is None:
             self._unfinished -= 1
             return self.suite.take(planned, entry)
-        new = tuple(state for state in entry.features if state not in self._reached)
+        new = tuple(state for state in entry.reached if state not in self._reached)
         self._reached.update(new)
-        return replace(entry, features=new)
+        return replace(entry, reached=new)
 
     def conclude(self, batch: Batch) -> BatchResult:
         """Return the suite's result, with the test case, the findings and the coverage of the protocol runs."""

@@ -154,13 +154,16 @@ class ComposeCluster(AddressSwitch):
 
     async def run_setup(self) -> None:
         """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
-        deployment = self._inputs.deployment
+        deployment, engine = self._inputs.deployment, self._inputs.engine
         try:
-            await self._inputs.engine.run(
-                *shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent
-            )
+            await engine.run(*shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent)
         except (OSError, ValueError) as error:
             raise UsageError(f"the set-up command cannot be run: {error}") from error
+        if self._created.difference((await engine.docker("ps", "--all", "--quiet")).split()):
+            raise UsageError(
+                "the set-up command removed or recreated a container, so Acked cannot cut that container's power. "
+                "The command must only configure the containers that Acked has started."
+            )
 
     def report_exits(self) -> None:
         """From now on, report each container that exits although Acked has not stopped it."""
@@ -228,6 +231,7 @@ class ComposeCluster(AddressSwitch):
         self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
         await engine.docker("compose", "create")
+        self._created = set((await engine.docker("ps", "--all", "--quiet")).split())
 
     async def _report_exits(self) -> None:
         argv = ("docker", "events", "--filter=event=die", "--format={{json .Actor.Attributes}}")

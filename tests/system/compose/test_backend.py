@@ -99,6 +99,12 @@ def test_a_deployment_that_does_not_fail_over_is_inconclusive():
     assert "Redis nodes: db (primary), replica" in output and "no failover happened" in output
 
 
+def test_a_setup_command_must_not_recreate_a_container():
+    write_compose(db=redis("no"))
+    setup = "--setup=docker compose up --detach --force-recreate"
+    assert "removed or recreated a container" in verify("compose.yaml", URL, setup, code=64)
+
+
 def test_data_that_cannot_lose_power_is_inconclusive():
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)
@@ -118,7 +124,12 @@ def test_data_that_cannot_lose_power_is_inconclusive():
             "image absent of the service db is not available, because no Docker engine",
         ),
         ({}, f"{URL}x", 64, 'no service "dbx". Its services are db'),
-        ({"command": "ls /absent", "restart": "no"}, URL, 3, "db (exited with status 2) acked: ls: cannot access"),
+        (
+            {"command": "ls /absent", "restart": "no"},
+            URL,
+            3,
+            "db (exited with status 2) acked: ls: cannot access",
+        ),
         pytest.param({}, f"{URL}:1", 3, "not ready after 90 s", marks=pytest.mark.long),
         pytest.param({}, "redis://:mistaken@db", 3, "user name or password is wrong", marks=pytest.mark.long),
     ],

@@ -230,6 +230,9 @@ class ComposeCluster(AddressSwitch):
         }
         self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
+        # A set-up command that names the original files would mount the user's data. Only this run sees the change.
+        for file in self._inputs.deployment.files if self._inputs.deployment.setup else ():
+            await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
         await engine.docker("compose", "create")
         self._created = set((await engine.docker("ps", "--all", "--quiet")).split())
 

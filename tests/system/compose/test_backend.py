@@ -105,6 +105,13 @@ def test_a_setup_command_must_not_recreate_a_container():
     assert "removed or recreated a container" in verify("compose.yaml", URL, setup, code=64)
 
 
+def test_a_setup_command_that_names_the_compose_file_does_not_reach_the_hosts_data():
+    write_compose(db=redis(volumes=STORAGE["bind"]))
+    original, setup = Path("compose.yaml").read_text(), "docker compose --file compose.yaml up --detach"
+    acked("run", write_scenario("kill", {"kill": {}}, compose={**KNOWN, "setup": setup}), code=0)
+    assert not Path("data").exists() and Path("compose.yaml").read_text() == original
+
+
 def test_data_that_cannot_lose_power_is_inconclusive():
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)

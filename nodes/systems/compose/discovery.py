@@ -53,6 +53,7 @@ class Deployment:
                         f"a write did not appear on {missing[0]}: {self._problems[missing[0]]}"
                     )
                     await asyncio.sleep(_POLL_S)
+                await self._wait_for_jobs()
         except TimeoutError:
             raise await self._cluster.explain(
                 f"the deployment was not ready after {within_s:g} s (--set ready_s=N), because {self._waiting_for}"
@@ -63,7 +64,7 @@ class Deployment:
     async def discover(self) -> tuple[Compose, Sequence[str]]:
         """Return the options with the role of each container, and lines for the user. Call `start` first."""
         containers, deadline_s = self._cluster.containers, time.monotonic() + SETTLE_S
-        while not self._named and await self._look_for_nodes() and time.monotonic() < deadline_s:  # noqa: ASYNC110
+        while await self._look_for_nodes() and time.monotonic() < deadline_s:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         connection, state = await self._retry_connect()
         await connection.close()
@@ -201,10 +202,21 @@ class Deployment:
                     raise NodeError(f"the container {container.name} {state}")
             await asyncio.sleep(_POLL_S)
 
+    async def _wait_for_jobs(self) -> None:
+        """Wait for the containers that had finished during discovery, because they may configure the servers."""
+        if (others := self._options.others) is None:
+            return
+        lasting = (*self._named, *self._options.proxies, *others)
+        hosts = {each.service.host for name in lasting for each in self._cluster.resolve(name)}
+        for each in self._cluster.containers.values():
+            while each.address and each.service.host not in hosts and await each.state() != "finished":
+                self._waiting_for = f"the container {each.name} did not finish"
+                await asyncio.sleep(_POLL_S)
+
     async def _look_for_nodes(self) -> bool:
-        """Look for the marker in every container, and return whether another container may still become a node."""
+        """Look for the marker, and return whether another container may still become a node or finish."""
         containers = self._cluster.containers
-        await together(map(self.is_node, containers))
+        await together(map(self.is_node, self._named or containers))
         ports = {name: listening_ports(await each.processes()) for name, each in containers.items()}
         of_nodes = {port for name in self.ports for port in ports[name]}
         for name in containers.keys() - self.ports.keys():

@@ -112,10 +112,16 @@ def test_a_setup_command_that_names_the_compose_file_does_not_reach_the_hosts_da
     assert not Path("data").exists() and Path("compose.yaml").read_text() == original
 
 
+def test_faults_wait_for_a_container_that_configures_the_server():
+    script = "sleep 6; redis-cli -e -h db -a $$DB_PASS config set appendfsync always"
+    write_compose(db=redis("no"), init=redis(command=["sh", "-c", script], restart="on-failure"))
+    acked("run", write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]}), code=0)
+
+
 def test_data_that_cannot_lose_power_is_inconclusive():
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)
-    scenario = write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]})
+    scenario = write_scenario("cut", {"power-cut": {}}, compose={**KNOWN, "others": ["backup"]})
     assert "cannot put /var/lib/redis of db on a disk that loses power" in acked("run", scenario, code=2)
 
 

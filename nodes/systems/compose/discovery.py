@@ -125,7 +125,7 @@ class Deployment:
         return self.url.database.connect(self.url, self._cluster.containers[node].address, self.ports[node])
 
     async def servers(self, name: str) -> list[int]:
-        """Return the pids of the database server in a container."""
+        """Return the pids of the database server in a container, or all pids of a node with an unknown server."""
         programs = {pid: program_of(pid) for pid in await self._cluster.containers[name].processes()}
         return [
             pid
@@ -133,14 +133,13 @@ class Deployment:
             if program in self.url.database.programs
             and "[sentinel]" not in command
             and "--sentinel" not in command
-        ]
+        ] or list(programs if name in self._named else ())
 
     async def is_node(self, name: str) -> bool:
         """Return whether a container's own server has returned the marker."""
         if name not in self.ports:
             container, usual = self._cluster.containers[name], self.url.database.port
-            pids = await self.servers(name) or (await container.processes() if name in self._named else [])
-            ports = listening_ports(pids)
+            ports = listening_ports(await self.servers(name))
             if port := await self._find_marker(container, [usual] if usual in ports else ports):
                 self.ports[name] = port
         return name in self.ports

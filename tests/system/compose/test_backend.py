@@ -118,9 +118,11 @@ def test_faults_wait_for_a_container_that_configures_the_server():
     acked("run", write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]}), code=0)
 
 
-def test_data_that_cannot_lose_power_is_inconclusive():
+@pytest.mark.parametrize("program", sample(("redis-server", "unknown"), {"unknown"}))
+def test_data_that_cannot_lose_power_is_inconclusive(program):
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
-    write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)
+    script = f"cp /bin/redis-server /{program}; exec /{program} --appendonly yes --requirepass $$DB_PASS"
+    write_compose(db=redis(command=["sh", "-c", script], volumes=STORAGE["named"]), backup=backup)
     scenario = write_scenario("cut", {"power-cut": {}}, compose={**KNOWN, "others": ["backup"]})
     assert "cannot put /var/lib/redis of db on a disk that loses power" in acked("run", scenario, code=2)
 

@@ -6,6 +6,7 @@ depend on that, because they drop packets by address.
 """
 
 import copy
+import re
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
@@ -106,7 +107,7 @@ def rewrite(config: Document) -> Project:
     kept: Document = {
         key: copy.deepcopy(config[key]) for key in ("name", "configs", "secrets") if key in config
     }
-    document = {**kept, "services": services, "networks": networks}
+    document = {**kept, "services": services, "networks": networks, "volumes": dict(_in_memory(config))}
     return Project(document, {name: _describe(name, services) for name in services}, gateways)
 
 
@@ -164,6 +165,14 @@ def _single_containers(config: Document) -> Iterator[tuple[str, Document]]:
                     for network, options in service.get("networks", {"default": None}).items()
                 }
             yield new_name, service
+
+
+def _in_memory(config: Document) -> Iterator[tuple[str, Document]]:
+    """Yield the tmpfs volumes, without mount options such as `bind` that could expose a path of the host."""
+    for name, volume in config.get("volumes", {}).items():
+        if (options := volume.get("driver_opts", {})).get("type") in ("tmpfs", "ramfs"):
+            safe = ",".join(re.findall(r"(?:uid|gid|mode|size)=[^,]+", options.get("o", "")))
+            yield name, {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": safe}}
 
 
 def _ipv4_pool(network: Document) -> Document:

@@ -38,11 +38,13 @@ def relocate(
     `image_volumes` has the paths that each service's image declares as volumes. `disks` has the disk of each
     service that belongs to a machine. Raises UsageError if a bind mount cannot be copied.
     """
-    notes, document["volumes"] = [], {}
+    notes, in_memory = [], set(document.setdefault("volumes", {}))
     for number, users in enumerate(_group_mounts(document, image_volumes)):
         owners = {disks[service] for service, _ in users if service in disks}
         place = (owners.pop() if len(owners) == 1 else shared) / f"volume-{number}"
         service, first = users[0]
+        if first.get("source") in in_memory and place.parent != shared:
+            continue  # on a disk, the data would be more durable than it is in the user's deployment
         if first["type"] == "bind":
             source, writable = (
                 _host_path(first["source"]),

@@ -94,6 +94,15 @@ def test_a_volume_is_on_the_disk_of_its_only_machine(tmp_path):
     }
 
 
+def test_a_volume_in_memory_stays_in_memory_and_cannot_expose_the_host(tmp_path):
+    given = config(db={"volumes": [{"type": "volume", "source": "ram", "target": "/data"}]})
+    given["volumes"] = {"ram": {"driver_opts": {"type": "tmpfs", "device": "/srv", "o": "bind,uid=9"}}}
+    document = project.rewrite(given).document
+    storage.relocate(document, {"db": ()}, {"db": tmp_path}, tmp_path / "shared")
+    volume = document["volumes"][document["services"]["db"]["volumes"][0]["source"]]
+    assert volume == {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": "uid=9"}}
+
+
 def test_bind_mounts_are_copied_without_data_and_without_following_links(tmp_path):
     home = tmp_path / "home"
     for name in ("pg/PG_VERSION", "pg/base/1", "redis/redis.conf", "redis/dump.rdb", "sentinel.conf"):

@@ -86,6 +86,8 @@ class ComposeBackend(Backend):
             mask = user_engine.mask_for(deployment, config)
             directory = sharing.directory().resolve() / f"compose-{os.getpid()}"
             directory.mkdir()
+            # Compose reads the variables of `secrets` and `configs` only when it starts a container.
+            (directory / ".env").symlink_to(Path(deployment.files[0]).with_name(".env"))
             key = hashlib.sha256(repr((deployment.files, deployment.images)).encode()).hexdigest()
             images = directory.with_name(f"images-{key}")
             archives = (

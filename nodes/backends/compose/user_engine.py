@@ -6,6 +6,7 @@ container, a network or a volume.
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -56,18 +57,15 @@ def read_config(program: str, deployment: Compose) -> Document:
 def mask_for(deployment: Compose, config: Document) -> Mask:
     """Return a mask for the secrets in the URL, in the Compose files, and in the files that they refer to."""
     mounts = (each for service in config["services"].values() for each in service.get("volumes", ()))
-    paths = [
-        Path(deployment.files[0]).with_name(".env"),
-        *(each["source"] for each in mounts if each["type"] == "bind"),
-    ]
+    dotenv = _read_text(Path(deployment.files[0]).with_name(".env"))
+    texts = [dotenv, *(_read_text(each["source"]) for each in mounts if each["type"] == "bind")]
+    variables = dict(re.findall(r"""(\w+) *= *(".*?"|'.*?'|\S*)""", dotenv)) | os.environ
     secrets = [
-        _read_text(each["file"]) if "file" in each else os.environ.get(each.get("environment", ""), "")
+        _read_text(each["file"]) if "file" in each else variables.get(each.get("environment", ""), "")
         for each in config.get("secrets", {}).values()
     ]
     services = json.loads(json.dumps(config["services"]).replace("$$", "$"))
-    return Mask(
-        deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *map(_read_text, paths)
-    )
+    return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
 
 
 def export_images(

@@ -42,7 +42,9 @@ def redis(fsync="always", **options):
 def write_compose(**services):
     Path("db.env").write_text(f"DB_PASS={PASSWORD}\n")
     volumes = {"data": {"name": "production", "external": True}}
-    Path("compose.yaml").write_text(json.dumps({"services": services, "volumes": volumes}))
+    Path(".env").write_text(f"KEY='key-{PASSWORD}'\n")
+    document = {"services": services, "volumes": volumes, "secrets": {"key": {"environment": "KEY"}}}
+    Path("compose.yaml").write_text(json.dumps(document))
 
 
 def write_scenario(name, *faults, compose=KNOWN, **fields):
@@ -77,7 +79,7 @@ def test_a_kill_keeps_unflushed_data_a_power_cut_drops_it_and_a_wipe_drops_every
 
 def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_file():
     sidecar = {"image": "acked-example", "command": "sleep 1d", "init": True, "network_mode": "service:db"}
-    write_compose(db=redis(), sidecar=sidecar)
+    write_compose(db=redis(secrets=["key"]), sidecar=sidecar)
     faults = [{name: {}} for name in ("pause", "stop", "kill", "power-cut", "slow-disk", "flush-error")]
     output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
     assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7

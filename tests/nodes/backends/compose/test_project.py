@@ -134,7 +134,7 @@ def test_a_large_bind_mount_is_refused(tmp_path):
 
 def test_secrets_from_every_source_are_masked(tmp_path):
     for name, text in {
-        ".env": "DB_PASSWORD=from-dotenv",
+        ".env": "DB_PASSWORD=from-dotenv\nK='from-variable' # comment",
         "key": "from-secret\n",
         "conf": "masterauth from-file",
     }.items():
@@ -144,9 +144,10 @@ def test_secrets_from_every_source_are_masked(tmp_path):
         "command": ["redis-server", "--requirepass", "from-argv"],
     }
     given = config(db={**service, "volumes": [bind(tmp_path / "conf")]}) | {
-        "secrets": {"k": {"file": tmp_path / "key"}}
+        "secrets": {"k": {"file": tmp_path / "key"}, "v": {"environment": "K"}}
     }
     mask = user_engine.mask_for(
         Compose(files=(str(tmp_path / "c.yaml"),), url="redis://:from%40url@db"), given
     )
+    assert mask.text("from-variable") == "***"
     assert mask.text("from-dotenv from-secret from-file from-$env from-argv from@url db") == "*** " * 6 + "db"

@@ -65,6 +65,8 @@ def mask_for(deployment: Compose, config: Document) -> Mask:
         for each in config.get("secrets", {}).values()
     ]
     services = json.loads(json.dumps(config["services"]).replace("$$", "$"))
+    environment = (item for each in services.values() for item in each.get("environment", {}).items())
+    secrets += [value for name, value in environment if re.search("PASSWORD_(?!FILE|ENCRYPTION)|_PW$", name)]
     return Mask(deployment.read_url(), services, config.get("configs"), {"secrets": secrets}, *texts)
 
 

@@ -151,3 +151,12 @@ def test_secrets_from_every_source_are_masked(tmp_path):
     )
     assert mask.text("from-variable") == "***"
     assert mask.text("from-dotenv from-secret from-file from-$env from-argv from@url db") == "*** " * 6 + "db"
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"), [("PGPASSWORD_STANDBY", "***"), ("DB_PW", "***"), ("DB_PASSWORD_FILE", "value")]
+)
+def test_a_password_is_masked_although_its_variable_does_not_end_in_that_word(tmp_path, name, shown):
+    deployment = Compose(files=(str(tmp_path / "c.yaml"),), url="redis://db")
+    given = config(db={"environment": {name: "value", "UNSET_PW": None}})
+    assert user_engine.mask_for(deployment, given).text("value") == shown

@@ -318,3 +318,9 @@ def test_the_new_primary_is_found_beside_an_old_one_of_the_same_epoch() -> None:
     system = cluster()
     system.statuses["n1"] = system.statuses["n2"]
     assert find(system, "new-primary", primary="n1").nodes == ("n2",)
+
+
+def test_a_node_that_is_named_after_a_role_does_not_take_that_role() -> None:
+    system = StatusSystem({"primary": replica(), "replica": NodeStatus(role=Role.PRIMARY)})
+    targets = Targets(system, ("primary", "replica"))  # type: ignore[arg-type]
+    assert asyncio.run(targets.resolve("primary", Draws(0))).nodes == ("replica",)

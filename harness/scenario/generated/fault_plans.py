@@ -151,7 +151,7 @@ class Planner:
         )
         if step.target in ONE and self._draws.chance(0.2):
             # Target a node by name, which works even while the cluster has no primary.
-            return replace(step, target=self._draws.choice(assembly.node_names(self._steps.nodes)))
+            return replace(step, target=self._draws.choice(self._steps.names))
         return step
 
     def _another(self, steps: Sequence[FaultStep]) -> FaultStep:

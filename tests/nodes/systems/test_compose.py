@@ -6,12 +6,14 @@ from unittest import mock
 import pytest
 
 from harness.analysis.step_preconditions import Observed, evaluate
-from harness.api import Injection, Operation, Outcome, Role, UsageError
+from harness.api import Injection, Mode, Operation, Outcome, Role, UsageError
 from harness.api.compose import Compose
 from harness.api.observer import StatusSample
 from harness.scenario import scenario_file
 from harness.scenario.builtin import matrix
 from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
+from harness.scenario.generated import scenarios
+from harness.scenario.generated.scenarios import FuzzTarget
 from harness.scenario.scenario import Precondition, PreconditionKind
 from nodes.systems.compose.protocols import Url
 from nodes.systems.compose.system import BALANCED_S, Primaries
@@ -131,3 +133,11 @@ def test_no_scenario_promotes_a_node_or_passes_without_the_failover_that_it_need
 def test_a_wrong_scenario_is_refused(fields, message):
     with pytest.raises(UsageError, match=message):
         deployment(**fields)
+
+
+def test_the_fuzzer_names_only_containers_that_exist():
+    target = FuzzTarget(
+        system="compose", backend="compose", modes=(Mode.ASYNC,), kept={"compose": deployment().compose}
+    )
+    named = {step.target for seed in range(100) for step in scenarios.scenario(seed, target).faults}
+    assert "a" in named and "n1" not in named

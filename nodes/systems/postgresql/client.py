@@ -208,7 +208,10 @@ class PostgresClient:
 
     async def _connect(self) -> PostgresConnection:
         try:
-            opened = await psycopg.AsyncConnection.connect(self._conninfo, autocommit=True)
+            # With the encoding SQL_ASCII, psycopg would return keys as bytes, and every list would seem empty.
+            opened = await psycopg.AsyncConnection.connect(
+                self._conninfo, autocommit=True, client_encoding="UTF8"
+            )
         except (psycopg.Error, OSError) as error:
             raise OperationFailed(str(error).partition("\n")[0]) from error
         opened.add_notice_handler(self._on_notice)

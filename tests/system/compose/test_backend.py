@@ -121,6 +121,19 @@ def test_faults_wait_for_a_container_that_configures_the_server():
 
 
 @pytest.mark.parametrize("program", sample(("redis-server", "unknown"), {"unknown"}))
+def test_a_database_with_the_encoding_sql_ascii_can_be_read():
+    script = (
+        "initdb --no-sync -E SQL_ASCII; echo host all all all trust >>$$PGDATA/pg_hba.conf; exec postgres -i"
+    )
+    options = {"user": "postgres", "environment": {"PGDATA": "/var/lib/postgresql/data"}}
+    write_compose(db={"image": "acked-example", "command": ["sh", "-c", script], **options})
+    acked(
+        "run",
+        write_scenario("kill", {"kill": {}}, compose={**KNOWN, "url": "postgres://postgres@db"}),
+        code=0,
+    )
+
+
 def test_data_that_cannot_lose_power_is_inconclusive(program):
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     script = f"cp /bin/redis-server /{program}; exec /{program} --appendonly yes --requirepass $$DB_PASS"

@@ -472,6 +472,10 @@ class DeployedSystem(System):
     async def discover(self) -> tuple[Compose, Sequence[str]]:
         """Return `SystemConfig.compose` with the role of each container, and lines that describe the roles."""
 
+    @abstractmethod
+    async def lags(self, primary: str) -> bool:
+        """Return whether the primary lacks data of another node that accepts writes by design."""
+
 
 async def set_up(system: System, cluster: Cluster) -> None:
     """Give a system its machines, and let it prepare them."""

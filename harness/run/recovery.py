@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness import plugins
 from harness.api import Effect, Injection, NodeError, NodeStatus, Role, System, runbook
 from harness.api.fault import effects_of
-from harness.api.system import MOST_ADVANCED, primary_of
+from harness.api.system import MOST_ADVANCED, DeployedSystem, primary_of
 from harness.errors import PluginError
 from harness.history.record import node_events
 from harness.run import hangs, phases
@@ -160,6 +160,11 @@ async def _recover_deployment(run: RunContext, session: Session) -> None:
         run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
     wait_s = max(REACH_S, end - loop.time())
     state.final_primary = await write_until_acknowledged(run, session, run.recovery_writes, wait_s)
+    assert isinstance(run.system, DeployedSystem), "the scenario has the field `compose`"
+    with contextlib.suppress(TimeoutError):  # the writes that have not arrived by then are lost
+        async with asyncio.timeout(wait_s):
+            while await run.system.lags(state.final_primary):  # noqa: ASYNC110
+                await asyncio.sleep(_PAUSE_S)
     state.recovered, state.settled = True, None
 
 

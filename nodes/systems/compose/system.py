@@ -82,6 +82,7 @@ class UrlClient:
         self._expires_s = 0.0
 
     async def append(self, key: str, element: int) -> Reply:
+        self._system.keys.add(key)
         reply = await self._call(lambda connection: connection.append(key, element))
         return Reply(node=self._system.identities.get(reply.node or ""))
 
@@ -132,6 +133,7 @@ class ComposeSystem(DeployedSystem):
         self.timeouts = (api.Timeout("the assumed lease", min(60.0, self._options.failover_timeout_s / 3)),)
         self.identities: dict[str, str] = {}
         """Maps the identity of each server to its node."""
+        self.keys = set[str]()
         self._primaries = Primaries()
         self._direct = defaultdict[str, list[Connection]](list)
         self._idle = defaultdict[str | None, list[Connection]](list)
@@ -152,6 +154,15 @@ class ComposeSystem(DeployedSystem):
 
     async def discover(self) -> tuple[Compose, Sequence[str]]:
         return await self.deployment.discover()
+
+    async def lags(self, primary: str) -> bool:
+        keys = list(self.keys)
+        for peer in self._primaries.peers - {primary}:
+            with contextlib.suppress(*ERRORS):
+                theirs, own = [(await self.client(node).peek(keys)).value for node in (peer, primary)]
+                if any(map(set.difference, map(set, theirs), own)):
+                    return True
+        return False
 
     async def start(self, machine: api.Machine) -> None:
         await self._cluster.machines[machine.name].boot()

@@ -71,3 +71,8 @@ def test_the_scenario_in_the_manual_passes_on_synchronous_patroni(monkeypatch):
     monkeypatch.setenv("ACKED_URL", PATRONI[1])
     monkeypatch.setenv("SYNCHRONOUS", "true")
     acked("run", "s.yaml", "--compose", PATRONI[0], "--images", IMAGE, code=0)
+
+
+@pytest.mark.long
+def test_writes_that_another_writable_node_has_not_replicated_yet_are_not_lost():
+    verify(HERE / "mariadb-ring/compose.yaml", PAIR[1], "--scenario=primary-restarts", code=0)

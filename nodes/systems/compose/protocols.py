@@ -167,7 +167,7 @@ class _MySQLConnection(mysql.GaleraClient):
         await self.execute(
             mysql.APPEND.format(table=self._table).replace("(%s, %s)", values), key, element, element
         )
-        return Reply(node=str(self._connection and self._connection.insert_id()))
+        return Reply(node=str(self._insert_id))
 
 
 class _RedisConnection(RedisClient):

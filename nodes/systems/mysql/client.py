@@ -49,6 +49,7 @@ class MySQLClient:
         self._node = node
         self._table = table
         self._connection: aiomysql.Connection | None = None
+        self._insert_id = 0
 
     async def append(self, key: str, element: int) -> Reply:
         await self.execute(APPEND.format(table=self._table), key, element, element)
@@ -87,6 +88,7 @@ class MySQLClient:
         try:
             cursor = await connection.cursor(aiomysql.DictCursor)
             await cursor.execute(statement, arguments or None)
+            self._insert_id = cursor.lastrowid  # the connection forgets it if the statement causes a warning
             return list(await cursor.fetchall())
         except BaseException as error:
             if not isinstance(failure := definite_failure(error), Conflict):

@@ -76,3 +76,7 @@ def test_the_scenario_in_the_manual_passes_on_synchronous_patroni(monkeypatch):
 @pytest.mark.long
 def test_writes_that_another_writable_node_has_not_replicated_yet_are_not_lost():
     verify(HERE / "mariadb-ring/compose.yaml", PAIR[1], "--scenario=primary-restarts", code=0)
+    # Statement-based replication adds a warning to each reply, which must still identify the server.
+    lines = Path("runs/latest/test_cases/primary-restarts/history.jsonl").read_text().splitlines()
+    writes = [each for each in map(json.loads, lines) if each.get("outcome") == "ok" and "value" not in each]
+    assert {each.get("node") for each in writes} == {"m1", "m2"}

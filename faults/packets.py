@@ -15,7 +15,6 @@ from faults import probes
 from faults.base import StepOptions, TriggeredFault, as_capability
 from harness.api import (
     CLIENTS,
-    Capability,
     Cloggable,
     Draws,
     Effect,
@@ -38,9 +37,8 @@ from harness.text import plural
 _MS = 1_000_000
 _PROBES = 5
 
-_DEFAULT = PacketFaults(
-    delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05
-)  # resembles a poor long-distance link
+# These values resemble a poor long-distance link.
+_DEFAULT = PacketFaults(delay_ns=20 * _MS, jitter_ns=20 * _MS, loss=0.02, duplicate=0.01, reorder=0.05)
 
 
 def links_of(world: World, targets: tuple[str, ...], *, clients: bool) -> tuple[Link, ...]:
@@ -97,7 +95,7 @@ class Flaky(Fault):
     packet counters provide evidence of the other effects.
     """
 
-    needs: tuple[Capability, ...] = (TrafficShaper,)
+    needs = (TrafficShaper,)
     effects = (Effect.SLOWED,)
     in_fuzzing = FuzzSpec(injection=_draw_injection)
     in_matrix = Column(
@@ -201,7 +199,7 @@ class _ClogOptions(StepOptions, frozen=True):
 class Clog(TriggeredFault):
     """Queues all packets to and from the targets, and delivers them in one burst when the fault is healed."""
 
-    needs: tuple[Capability, ...] = (Cloggable,)
+    needs = (Cloggable,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_clog, triggered=True)
 
@@ -232,11 +230,9 @@ class Clog(TriggeredFault):
         kept = sum(now.get(link, 0) - self._before.get(link, 0) for link in self._links)
         if not self._links:
             return ()
-        return (
-            Evidence(what=f"{plural(kept, 'packet')} queued", shown=True)
-            if kept
-            else idle("no packet was queued"),
-        )
+        if not kept:
+            return (idle("no packet was queued"),)
+        return (Evidence(what=f"{plural(kept, 'packet')} queued", shown=True),)
 
     async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if not self._links:
@@ -268,7 +264,7 @@ def _draw_reset(draws: Draws, nodes: int) -> InjectionSpec:
 class Reset(Fault):
     """Resets all connections of the targets at once, like a firewall that has dropped its connection table."""
 
-    needs: tuple[Capability, ...] = (ResetsConnections,)
+    needs = (ResetsConnections,)
     effects = (Effect.NETWORK_CUT,)
     in_fuzzing = FuzzSpec(injection=_draw_reset)
 

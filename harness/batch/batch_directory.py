@@ -44,7 +44,7 @@ FAILED_SCENARIOS = "failed"
 @contextlib.contextmanager
 def lock(root: Path) -> Iterator[bool]:
     """Try to lock a results directory with `flock`, and yield whether that succeeded."""
-    with files.explain_write_errors(root, "; choose another directory with --results"):
+    with files.explain_write_errors(root, run_directory.ELSEWHERE):
         root.mkdir(parents=True, exist_ok=True)
         flags = os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW
         descriptor = os.open(files.claim(root / ".nightly.lock"), flags, 0o644)
@@ -121,13 +121,8 @@ def read(directory: Path) -> Batch:
         shortest=tuple(_records(directory, f"{SHORTEST}/*.json", ShrunkScenario, damaged)),
         damaged=tuple(damaged),
     )
-    return known_bad.apply_known_bad_results(
-        batch,
-        {
-            test_case.name: (test_case.scenario, test_case.system, test_case.backend)
-            for test_case in record.test_cases
-        },
-    )
+    groups = {each.name: (each.scenario, each.system, each.backend) for each in record.test_cases}
+    return known_bad.apply_known_bad_results(batch, groups)
 
 
 def save_record(directory: Path, record: BatchRecord) -> None:
@@ -176,7 +171,7 @@ def save_shortest(directory: Path, shortest: ShrunkScenario, scenario: str) -> N
 
 def _count(runs: Iterable[JournalEntry], record: BatchRecord) -> int:
     """Count the distinct runs, ignoring any whose test case is not part of the batch."""
-    planned = {test_case.name for test_case in record.test_cases}
+    planned = {each.name for each in record.test_cases}
     counted = (run for run in runs if not planned or run.test_case in planned)
     return len({(run.test_case, run.summary.seed, run.summary.name) for run in counted})
 

@@ -34,8 +34,8 @@ _WHAT_HAPPENED = {
 
 def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
     """Return a phrase such as "62 of 63 kept their guarantee". `what` is an optional noun, such as "run"."""
-    test_cases = [test_case for test_case in test_cases if test_case.state is not TestCaseState.INAPPLICABLE]
-    passed = sum(test_case.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for test_case in test_cases)
+    test_cases = [each for each in test_cases if each.state is not TestCaseState.INAPPLICABLE]
+    passed = sum(each.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for each in test_cases)
     total = plural(len(test_cases), what) if what else len(test_cases)
     return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} guarantee"
 
@@ -43,15 +43,10 @@ def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str
 def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
     """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
-    for test_case in sorted(
-        test_cases, key=lambda test_case: (test_case.state.rank(), _only_unexpected(test_case))
-    ):
-        if (
-            how := "failed an expectation"
-            if _only_unexpected(test_case)
-            else _WHAT_HAPPENED.get(test_case.state)
-        ):
-            groups.setdefault(how, []).append(test_case.name)
+    for each in sorted(test_cases, key=lambda each: (each.state.rank(), _only_unexpected(each))):
+        how = "failed an expectation" if _only_unexpected(each) else _WHAT_HAPPENED.get(each.state)
+        if how:
+            groups.setdefault(how, []).append(each.name)
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")
@@ -73,7 +68,7 @@ def _only_unexpected(test_case: TestCaseResult) -> bool:
 
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     """Return each test case's representative run, if it has one, renamed after the test case."""
-    return [replace(test_case.example, name=test_case.name) for test_case in test_cases if test_case.example]
+    return [replace(each.example, name=each.name) for each in test_cases if each.example]
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
@@ -131,11 +126,6 @@ def headline(result: RunSummary) -> str:
     if result.skipped:
         return result.skipped
     return result.headline if result.verdict is Verdict.ERROR else brief(result.headline)
-
-
-def finding(result: RunSummary) -> str:
-    """Return the run's headline and the reason for its verdict, on one line."""
-    return ". ".join(filter(None, (headline(result), why(result))))
 
 
 def explanation(cause: RootCause) -> Iterator[str]:

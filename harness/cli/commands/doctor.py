@@ -16,6 +16,7 @@ import click
 
 from harness import plugins
 from harness.api.backend import Backend
+from harness.api.compose import COMPOSE
 from harness.api.machine import Check
 from harness.api.system import System
 from harness.batch.availability import trial_directory
@@ -62,10 +63,8 @@ def command(*, results: Path, as_json: bool) -> int:
 def examine(results: Path) -> Iterator[Check]:
     """Check the host, and the disk that will contain the directory `results`. This takes a few seconds."""
     yield Check("Python", True, platform.python_version(), needed=True)
-    setpriv, advice = (
-        shutil.which("setpriv"),
-        "needed to stop the runs if Acked is killed: apt-get install util-linux",
-    )
+    setpriv = shutil.which("setpriv")
+    advice = "needed to stop the runs if Acked is killed: apt-get install util-linux"
     yield Check("setpriv", bool(setpriv), setpriv or advice, needed=True)
     try:
         yield from _trial(results)
@@ -86,6 +85,8 @@ def _systems() -> Iterator[Check]:
                 plugins.load(System, name)
         except AckedError as error:
             parts.insert(0, Check(name, False, str(error)))
+        if name == COMPOSE:
+            parts += (each for each in plugins.make(Backend, COMPOSE).probe_host(Path()) if not each.ok)
         lacking = [part for part in parts if not part.ok]
         yield Check(name, not lacking, "; ".join(part.detail for part in lacking or parts) or "installed")
 

@@ -232,7 +232,7 @@ class ComposeCluster(AddressSwitch):
         }
         self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
-        # A set-up command that names the original files would mount the user's data. Only this run sees the change.
+        # A set-up command that names the original files would mount the user's data. Only this run sees this.
         for file in self._inputs.deployment.files if self._inputs.deployment.setup else ():
             await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
         await engine.docker("compose", "create")

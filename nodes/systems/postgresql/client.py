@@ -208,7 +208,7 @@ class PostgresClient:
 
     async def _connect(self) -> PostgresConnection:
         try:
-            # With the encoding SQL_ASCII, psycopg would return keys as bytes, and every list would seem empty.
+            # With the encoding SQL_ASCII, keys would come back as bytes, and every write would seem lost.
             opened = await psycopg.AsyncConnection.connect(
                 self._conninfo, autocommit=True, client_encoding="UTF8"
             )

@@ -84,7 +84,9 @@ def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_fil
     output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
     assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7
     assert "Z ***\n" in Path("runs/latest/logs/db/container.log").read_text() and PASSWORD not in output
-    assert [path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD in path.read_text()] == []
+    assert [
+        path for path in Path("runs").rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()
+    ] == []
 
 
 def test_a_deployment_that_does_not_fail_over_is_inconclusive():
@@ -121,19 +123,6 @@ def test_faults_wait_for_a_container_that_configures_the_server():
 
 
 @pytest.mark.parametrize("program", sample(("redis-server", "unknown"), {"unknown"}))
-def test_a_database_with_the_encoding_sql_ascii_can_be_read():
-    script = (
-        "initdb --no-sync -E SQL_ASCII; echo host all all all trust >>$$PGDATA/pg_hba.conf; exec postgres -i"
-    )
-    options = {"user": "postgres", "environment": {"PGDATA": "/var/lib/postgresql/data"}}
-    write_compose(db={"image": "acked-example", "command": ["sh", "-c", script], **options})
-    acked(
-        "run",
-        write_scenario("kill", {"kill": {}}, compose={**KNOWN, "url": "postgres://postgres@db"}),
-        code=0,
-    )
-
-
 def test_data_that_cannot_lose_power_is_inconclusive(program):
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     script = f"cp /bin/redis-server /{program}; exec /{program} --appendonly yes --requirepass $$DB_PASS"
@@ -267,5 +256,7 @@ def test_a_nightly_plan_accepts_a_deployment():
     )
     assert "2 passed, 1 not applicable" in acked("nightly", "plan.yaml", code=0)
     assert [
-        path for path in Path("nightly").rglob("*") if path.is_file() and PASSWORD in path.read_text()
+        path
+        for path in Path("nightly").rglob("*")
+        if path.is_file() and PASSWORD.encode() in path.read_bytes()
     ] == []

@@ -86,6 +86,8 @@ class ComposeBackend(Backend):
             mask = user_engine.mask_for(deployment, config)
             directory = sharing.directory().resolve() / f"compose-{os.getpid()}"
             directory.mkdir()
+            # Compose reads the variables of `secrets` and `configs` only when it starts a container.
+            (directory / ".env").symlink_to(Path(deployment.files[0]).with_name(".env"))
             key = hashlib.sha256(repr((deployment.files, deployment.images)).encode()).hexdigest()
             images = directory.with_name(f"images-{key}")
             archives = (
@@ -154,13 +156,16 @@ class ComposeCluster(AddressSwitch):
 
     async def run_setup(self) -> None:
         """Run the user's set-up command in the directory of the Compose file. Raises NodeError or UsageError."""
-        deployment = self._inputs.deployment
+        deployment, engine = self._inputs.deployment, self._inputs.engine
         try:
-            await self._inputs.engine.run(
-                *shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent
-            )
+            await engine.run(*shlex.split(deployment.setup), cwd=Path(deployment.files[0]).parent)
         except (OSError, ValueError) as error:
             raise UsageError(f"the set-up command cannot be run: {error}") from error
+        if self._created.difference((await engine.docker("ps", "--all", "--quiet")).split()):
+            raise UsageError(
+                "the set-up command removed or recreated a container, so Acked cannot cut that container's power. "
+                "The command must only configure the containers that Acked has started."
+            )
 
     def report_exits(self) -> None:
         """From now on, report each container that exits although Acked has not stopped it."""
@@ -227,7 +232,11 @@ class ComposeCluster(AddressSwitch):
         }
         self.notes = await asyncio.to_thread(storage.relocate, document, volumes, disks, engine.directory)
         files.write_json(Path(engine.environment["COMPOSE_FILE"]), document)
+        # A set-up command that names the original files would mount the user's data. Only this run sees this.
+        for file in self._inputs.deployment.files if self._inputs.deployment.setup else ():
+            await engine.run("mount", "--bind", "--read-only", engine.environment["COMPOSE_FILE"], file)
         await engine.docker("compose", "create")
+        self._created = set((await engine.docker("ps", "--all", "--quiet")).split())
 
     async def _report_exits(self) -> None:
         argv = ("docker", "events", "--filter=event=die", "--format={{json .Actor.Attributes}}")

@@ -42,7 +42,9 @@ def redis(fsync="always", **options):
 def write_compose(**services):
     Path("db.env").write_text(f"DB_PASS={PASSWORD}\n")
     volumes = {"data": {"name": "production", "external": True}}
-    Path("compose.yaml").write_text(json.dumps({"services": services, "volumes": volumes}))
+    Path(".env").write_text(f"KEY='key-{PASSWORD}'\n")
+    document = {"services": services, "volumes": volumes, "secrets": {"key": {"environment": "KEY"}}}
+    Path("compose.yaml").write_text(json.dumps(document))
 
 
 def write_scenario(name, *faults, compose=KNOWN, **fields):
@@ -77,7 +79,7 @@ def test_a_kill_keeps_unflushed_data_a_power_cut_drops_it_and_a_wipe_drops_every
 
 def test_a_durable_server_passes_under_every_fault_and_its_password_is_in_no_file():
     sidecar = {"image": "acked-example", "command": "sleep 1d", "init": True, "network_mode": "service:db"}
-    write_compose(db=redis(), sidecar=sidecar)
+    write_compose(db=redis(secrets=["key"]), sidecar=sidecar)
     faults = [{name: {}} for name in ("pause", "stop", "kill", "power-cut", "slow-disk", "flush-error")]
     output = acked("run", write_scenario("all", {"partition": {"shape": "clients-cut-off"}}, *faults), code=0)
     assert json.loads(Path("runs/latest/results.json").read_text())["faults"]["proved"] == 7
@@ -101,10 +103,31 @@ def test_a_deployment_that_does_not_fail_over_is_inconclusive():
     assert "Redis nodes: db (primary), replica" in output and "no failover happened" in output
 
 
-def test_data_that_cannot_lose_power_is_inconclusive():
+def test_a_setup_command_must_not_recreate_a_container():
+    write_compose(db=redis("no"))
+    setup = "--setup=docker compose up --detach --force-recreate"
+    assert "removed or recreated a container" in verify("compose.yaml", URL, setup, code=64)
+
+
+def test_a_setup_command_that_names_the_compose_file_does_not_reach_the_hosts_data():
+    write_compose(db=redis(volumes=STORAGE["bind"]))
+    original, setup = Path("compose.yaml").read_text(), "docker compose --file compose.yaml up --detach"
+    acked("run", write_scenario("kill", {"kill": {}}, compose={**KNOWN, "setup": setup}), code=0)
+    assert not Path("data").exists() and Path("compose.yaml").read_text() == original
+
+
+def test_faults_wait_for_a_container_that_configures_the_server():
+    script = "sleep 6; redis-cli -e -h db -a $$DB_PASS config set appendfsync always"
+    write_compose(db=redis("no"), init=redis(command=["sh", "-c", script], restart="on-failure"))
+    acked("run", write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]}), code=0)
+
+
+@pytest.mark.parametrize("program", sample(("redis-server", "unknown"), {"unknown"}))
+def test_data_that_cannot_lose_power_is_inconclusive(program):
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
-    write_compose(db=redis("no", volumes=STORAGE["named"]), backup=backup)
-    scenario = write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]})
+    script = f"cp /bin/redis-server /{program}; exec /{program} --appendonly yes --requirepass $$DB_PASS"
+    write_compose(db=redis(command=["sh", "-c", script], volumes=STORAGE["named"]), backup=backup)
+    scenario = write_scenario("cut", {"power-cut": {}}, compose={**KNOWN, "others": ["backup"]})
     assert "cannot put /var/lib/redis of db on a disk that loses power" in acked("run", scenario, code=2)
 
 

@@ -94,6 +94,15 @@ def test_a_volume_is_on_the_disk_of_its_only_machine(tmp_path):
     }
 
 
+def test_a_volume_in_memory_stays_in_memory_and_cannot_expose_the_host(tmp_path):
+    given = config(db={"volumes": [{"type": "volume", "source": "ram", "target": "/data"}]})
+    given["volumes"] = {"ram": {"driver_opts": {"type": "tmpfs", "device": "/srv", "o": "bind,uid=9"}}}
+    document = project.rewrite(given).document
+    storage.relocate(document, {"db": ()}, {"db": tmp_path}, tmp_path / "shared")
+    volume = document["volumes"][document["services"]["db"]["volumes"][0]["source"]]
+    assert volume == {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": "uid=9"}}
+
+
 def test_bind_mounts_are_copied_without_data_and_without_following_links(tmp_path):
     home = tmp_path / "home"
     for name in ("pg/PG_VERSION", "pg/base/1", "redis/redis.conf", "redis/dump.rdb", "sentinel.conf"):
@@ -125,7 +134,7 @@ def test_a_large_bind_mount_is_refused(tmp_path):
 
 def test_secrets_from_every_source_are_masked(tmp_path):
     for name, text in {
-        ".env": "DB_PASSWORD=from-dotenv",
+        ".env": "DB_PASSWORD=from-dotenv\nK='from-variable' # comment",
         "key": "from-secret\n",
         "conf": "masterauth from-file",
     }.items():
@@ -135,9 +144,19 @@ def test_secrets_from_every_source_are_masked(tmp_path):
         "command": ["redis-server", "--requirepass", "from-argv"],
     }
     given = config(db={**service, "volumes": [bind(tmp_path / "conf")]}) | {
-        "secrets": {"k": {"file": tmp_path / "key"}}
+        "secrets": {"k": {"file": tmp_path / "key"}, "v": {"environment": "K"}}
     }
     mask = user_engine.mask_for(
         Compose(files=(str(tmp_path / "c.yaml"),), url="redis://:from%40url@db"), given
     )
+    assert mask.text("from-variable") == "***"
     assert mask.text("from-dotenv from-secret from-file from-$env from-argv from@url db") == "*** " * 6 + "db"
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"), [("PGPASSWORD_STANDBY", "***"), ("DB_PW", "***"), ("DB_PASSWORD_FILE", "value")]
+)
+def test_a_password_is_masked_although_its_variable_does_not_end_in_that_word(tmp_path, name, shown):
+    deployment = Compose(files=(str(tmp_path / "c.yaml"),), url="redis://db")
+    given = config(db={"environment": {name: "value", "UNSET_PW": None}})
+    assert user_engine.mask_for(deployment, given).text("value") == shown

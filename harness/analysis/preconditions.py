@@ -168,6 +168,10 @@ def _is_late(injection: Injection, stopped_ns: int | None) -> bool:
 def _recovery_findings(state: RunState | None, *, expected: bool) -> Iterator[Finding]:
     if state is None or state.stopped_ns is None:
         return
+    if state.primaries[1:]:
+        yield inconclusive_finding(
+            f"split brain: {' and '.join(state.primaries)} remained primaries after the faults were healed"
+        )
     if state.recovered is False:
         if not expected:
             return

@@ -152,10 +152,7 @@ async def _recover_deployment(run: RunContext, session: Session) -> None:
         if loop.time() > end or (len(primaries) == 1 and not silent):
             break
         await asyncio.sleep(_PAUSE_S)
-    if primaries[1:]:
-        run.mark_inconclusive(
-            f"{' and '.join(primaries)} were all still primaries after the faults were healed"
-        )
+    state.primaries = tuple(primaries)
     if silent:
         run.warn(f"{', '.join(silent)} did not rejoin within {run.scenario.recovery_s:g} s")
     wait_s = max(REACH_S, end - loop.time())

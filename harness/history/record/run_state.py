@@ -36,6 +36,8 @@ class RunState(Struct, kw_only=True):
     recovered: bool | None = None
     protected: bool | None = None
     final_primary: str | None = None
+    primaries: tuple[str, ...] = ()
+    """The nodes of a user's deployment that accepted writes at the end of its recovery."""
     counted: tuple[str, ...] = ()
     stalled_primary: str | None = None
     settled: bool | None = False

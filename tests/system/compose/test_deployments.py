@@ -57,6 +57,14 @@ def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, lose
 
 
 @pytest.mark.long
+def test_a_primary_that_is_never_fenced_prevents_a_pass(monkeypatch):
+    monkeypatch.setenv("SYNCHRONOUS", "true")
+    assert "split brain: pg1 and pg" in verify(
+        *REPMGR, "--scenario=primary-paused", "--failover-timeout=40", code=2
+    )
+
+
+@pytest.mark.long
 def test_behind_a_load_balancer_the_final_reads_come_from_the_primary():
     output = verify(*PAIR, "--scenario=primary-restarts", "--primary-query=SELECT @@server_id = 1", code=0)
     assert "nodes: primary (primary), replica Proxies: proxy" in output

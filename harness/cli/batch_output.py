@@ -68,6 +68,9 @@ def show(
     for section in _qualifications(result, verbose=verbose):
         show_section(section, display)
     display.say("")
+    runs = (each.example for each in result.test_cases)
+    if versions := sorted({f"{run.system} {run.version}" for run in runs if run and run.version}):
+        display.paragraph("Tested: ", ", ".join(versions))
     if result.configuration or not any(each.row for each in result.test_cases):
         display.paragraph("", f"{result.headline}.")
     for line in filter(None, (result.protocol, *links, steps.report_line(directory))):

@@ -70,6 +70,10 @@ def test_a_passing_default_matrix_fits_40_lines_of_80_columns() -> None:
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
 
 
+def test_the_output_names_the_version_that_was_tested() -> None:
+    assert "Tested: mysql 8.4.2" in show(conclude(TWO, {"system": "mysql", "version": "8.4.2"}))
+
+
 def test_columns_that_do_not_fit_continue_below() -> None:
     lines = show(conclude(replace(TWO, modes=(), backends=("sim", "local")), {}))
     assert max(map(len, lines)) <= 80

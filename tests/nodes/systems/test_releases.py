@@ -203,7 +203,7 @@ def test_every_release_of_a_known_issue_has_a_source_and_the_short_form_needs_no
         if known_issue.scenario and (version := known_issue.scenario.settings.get("version")):
             source = SOURCES[known_issue.scenario.system]
             only_conda = source.conda and not source.wheel  # then no release needs a pinned hash
-            assert only_conda or version in (*source.pins, source.suggested), known_issue.name
+            assert only_conda or version in (*source.pins, source.default), known_issue.name
             assert not known_issue.known.ci, known_issue.name
 
 
@@ -279,11 +279,11 @@ def test_a_build_has_its_programs_at_the_top_or_in_bin(tmp_path, path):
     ("own", "confined", "used"),
     [
         ("mysqld", False, "sbin/mysqld"),
-        ("mariadbd", False, "8.10.0/bin/mysqld"),
-        ("mysqld", True, "8.10.0/bin/mysqld"),
+        ("mariadbd", False, "8.4.2/bin/mysqld"),
+        ("mysqld", True, "8.4.2/bin/mysqld"),
     ],
 )
-def test_the_newest_release_serves_a_machine_whose_mysqld_is_mariadb_or_confined(root, own, confined, used):
+def test_the_default_release_serves_a_machine_whose_mysqld_is_mariadb_or_confined(root, own, confined, used):
     for version in ("8.4.2", "8.10.0"):
         put_release(root, f"mysql-{version}", "mysqld")
 
@@ -296,6 +296,22 @@ def test_the_newest_release_serves_a_machine_whose_mysqld_is_mariadb_or_confined
 
     machine = SimpleNamespace(name="n1", run=run, exists=AsyncMock(return_value=True))
     assert asyncio.run(Build("mysql", {}).program(machine, "mysqld")).endswith(used)
+
+
+@pytest.mark.parametrize("system", ["mysql", "valkey", "litestream"])
+def test_another_installed_release_does_not_replace_the_default(root, system, monkeypatch):
+    program, default = releases.SOURCES[system].programs[0], releases.SOURCES[system].default
+    put_release(root, f"{system}-99.0.0", program)
+    monkeypatch.setattr("shutil.which", lambda *_, **__: None)
+    not_found = CommandResult(returncode=1, stdout=b"", stderr=b"")
+    machine = SimpleNamespace(name="n1", run=AsyncMock(return_value=not_found))
+    assert not next(releases.find_servers(system, {})).ok
+    with pytest.raises(MissingError, match=f"install {system} {default}"):
+        asyncio.run(Build(system, {}).program(machine, program))
+    put_release(root, f"{system}-{default}", program)
+    assert next(releases.find_servers(system, {})).detail == f"version {default}"
+    with pytest.raises(MissingError, match="set version to an older release"):
+        asyncio.run(Build(system, {"upgrade_to": default}).program(machine, program))
 
 
 def test_only_an_upgraded_node_gets_the_other_release(tmp_path, root):

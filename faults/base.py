@@ -18,7 +18,6 @@ from harness.api import (
     Evidence,
     Fault,
     HarnessError,
-    Killable,
     Options,
     Point,
     PowerControl,
@@ -37,12 +36,12 @@ from harness.text import first_few
 class Downtime:
     """Tracks the nodes that one injection keeps down, and restarts them when the fault is healed.
 
-    Call `begin`, take the node down, and then call `confirm`. `end` may be called at any time, even repeatedly.
+    Call `begin`, and then take the node down. `end` may be called at any time, even repeatedly.
     """
 
     def __init__(self) -> None:
         self._held: set[str] = set()
-        self._emptied: dict[str, bool] = {}
+        self._spared: set[str] = set()
         self._to_start: set[str] = set()
         self._ended: dict[str, Evidence] = {}
 
@@ -52,9 +51,9 @@ class Downtime:
             await world.hold(name)
             self._held.add(name)
 
-    def confirm(self, name: str, *, emptied: bool = True) -> None:
-        """Record that the node has been taken down. Pass `emptied=False` if its server may still be running."""
-        self._emptied[name] = emptied
+    def spare(self, name: str) -> None:
+        """Record that the fault has not ended the node's server, so that `end` does not kill it."""
+        self._spared.add(name)
 
     async def end(self, world: World, name: str) -> Evidence:
         """Restart a node and return evidence of the restart. Errors of `System.start` propagate.
@@ -66,12 +65,9 @@ class Downtime:
         if name not in self._held:
             return self._ended.get(name, Evidence(what=f"{name} had not been touched", shown=True))
         machine = world.machine(name)
-        if name not in self._emptied and isinstance(machine, Killable):
-            # The injection was interrupted, so only some of the server's processes may have been killed.
-            await database_pids(world.system, machine, kill=True)
         again = "" if await database_pids(world.system, machine) else " again"
-        if not again and self._emptied.get(name):
-            # The server was killed, so any remaining process must belong to a command that Acked ran on the node.
+        if not again and name not in self._spared:
+            # Either the injection was interrupted, or the adapter was starting a process at the same moment.
             await database_pids(world.system, machine, kill=True)
             again = " again"
         self._held.discard(name)
@@ -96,7 +92,6 @@ async def ensure_running(world: World, name: str) -> Evidence:
         return Evidence(what=f"{name} runs", shown=True)
     downtime = Downtime()
     await downtime.begin(world, name)
-    downtime.confirm(name)
     return await downtime.end(world, name)
 
 

@@ -83,7 +83,6 @@ async def _release(world: World, name: str) -> Evidence:
         downtime = Downtime()
         await downtime.begin(world, name)
         await database_pids(world.system, world.machine(name), kill=True)
-        downtime.confirm(name)
         evidence = await downtime.end(world, name)
         return Evidence(what=f"{stopped} and kept its data unchanged; {evidence.what}", shown=evidence.shown)
     return Evidence(what=f"clients are no longer pinned to {name}", shown=True)

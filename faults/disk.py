@@ -68,7 +68,6 @@ class DiskLoss(NodeFault):
         self._touched.add(name)
         await target.wipe()
         self._touched.discard(name)
-        self._downtime.confirm(name)
 
     async def _inject_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         target = as_capability(world.machine(name), WipeableDisk)
@@ -249,7 +248,6 @@ class BrokenDisk(NodeFault):
         self._repairing.add(name)
         await self._downtime.begin(world, name)
         output = await machine.repair_disk()
-        self._downtime.confirm(name)
         started = await self._downtime.end(world, name)
         self._repairing.discard(name)
         what = (

@@ -85,7 +85,6 @@ class PowerCut(base.TriggeredFault, NodeFault):
         target = as_capability(world.machine(name), PowerControl)
         if not await target.powered():
             self._cached.discard(name)
-            self._downtime.confirm(name)
             return (idle(f"{name} was already powered off", name),)
         ran = len(await world.machine(name).alive())
         self._touched.add(name)
@@ -93,9 +92,8 @@ class PowerCut(base.TriggeredFault, NodeFault):
             await target.cut_power()
         elif not await self._point.crash(world, name, power=True):
             self._touched.discard(name)
-            self._downtime.confirm(name, emptied=False)
+            self._downtime.spare(name)
             return (idle(self._point.missed(name), name),)
-        self._downtime.confirm(name)
         answers = await world.cluster.reach(CLIENTS, name)
         network = f"{name} had {ran} processes, and now {'answers' if answers else 'does not answer'} pings"
         disk = () if isinstance(world.cluster, HasSimulatedTime) else (self._assumed_disk(name),)

@@ -127,7 +127,8 @@ class Kill(_ProcessFault, base.TriggeredFault, NodeFault):
             victims = await target.kill()
         else:
             victims = await self._point.crash(world, name, power=False)
-        self._downtime.confirm(name, emptied=bool(victims) or self._point is None)
+        if self._point and not victims:
+            self._downtime.spare(name)
         if not victims:
             return idle(self._point.missed(name) if self._point else f"nothing ran on {name}", name)
         return await _exit_evidence(world, name, victims)
@@ -169,7 +170,6 @@ class Stop(_ProcessFault, NodeFault):
             left = await database_pids(world.system, world.machine(name), kill=True)
             gone = await _exit_evidence(world, name, left or pids)
             evidence = Evidence(what=f"{why}, so Acked killed it. {gone.what}", shown=gone.shown, remark=why)
-        self._downtime.confirm(name)
         return evidence
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
@@ -234,7 +234,7 @@ class Pause(_ProcessFault, base.TriggeredFault, NodeFault):
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
-        self._downtime.confirm(name, emptied=False)
+        self._downtime.spare(name)
         await world.pause(name, self)
         pids = sorted(await world.machine(name).alive())
         if not pids:

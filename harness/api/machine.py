@@ -174,7 +174,12 @@ class Machine(Protocol):
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> CommandResult:
-        """Run a command to completion. Raises NodeError if the command cannot start or times out."""
+        """Run a command to completion. Raises NodeError if the command cannot start or times out.
+
+        The command is not part of the system under test: `alive` omits it, and faults that kill, stop or pause
+        processes spare it. A daemon that it leaves behind is part of the system. Cancelling the call
+        kills the command.
+        """
 
     @abstractmethod
     async def put(self, local: Path, remote: str) -> None:
@@ -207,7 +212,8 @@ class Machine(Protocol):
     ) -> Process:
         """Start a supervised process. Its standard output and standard error go to the machine's log `name`.
 
-        Lines of standard output are also given to `on_line` as they arrive.
+        Lines of standard output are also given to `on_line` as they arrive. On a paused machine, the process
+        starts when the pause ends.
         """
 
     @abstractmethod

@@ -6,7 +6,8 @@ cleans up the host and exits. If the agent is killed, its parent process cleans 
 watchdog process cleans up.
 
 A request is {"id", "call", "args", "kwargs"}. `call` is the dotted path of a coroutine of `HostService`. The reply
-is {"id", "result"} or {"id", "error", "text"}, where `error` names a class of `harness.errors`.
+is {"id", "result"} or {"id", "error", "text"}, where `error` names a class of `harness.errors`. The message
+{"cancel": ID} cancels a request, which then gets no reply.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ class AgentServer:
         self._writer: asyncio.StreamWriter | None = None
         self._patience_s = _FIRST_CONNECTION_S
         self._over = asyncio.Event()
-        self._requests: set[asyncio.Task[None]] = set()
+        self._requests: dict[int, asyncio.Task[None]] = {}
 
     async def run(self) -> None:
         """Serve until the harness ends the run or is disconnected for too long, and then undo all faults."""
@@ -98,8 +99,7 @@ class AgentServer:
                 elif frame.get("over"):
                     self._over.set()
                 elif self._writer is writer and (request := self._stream.take(frame)) is not None:
-                    self._requests.add(task := asyncio.create_task(self._handle(request)))
-                    task.add_done_callback(self._requests.discard)
+                    self._dispatch(request)
             if self._writer is writer:
                 writer.write(self._stream.acknowledgement())
 
@@ -126,6 +126,13 @@ class AgentServer:
         writer.write(encode({"instance": self._instance, "received": self._stream.received}))
         writer.write(self._stream.resend(hello["received"]))
         return True
+
+    def _dispatch(self, request: Frame) -> None:
+        if "cancel" not in request:
+            task = self._requests[request["id"]] = asyncio.create_task(self._handle(request))
+            task.add_done_callback(lambda _: self._requests.pop(request["id"]))
+        elif request["cancel"] in self._requests:
+            self._requests[request["cancel"]].cancel()
 
     async def _handle(self, request: Frame) -> None:
         try:

@@ -29,6 +29,8 @@ from nodes.agent.service import MachineService
 from nodes.backends.flush_stalls import StallTimes
 from nodes.backends.process_output import ProcessHandle, ProcessTable
 
+_PAUSE_POLL_S = 0.07
+
 
 class AgentMachine:
     """A `Machine` whose processes can be killed and paused, and that can lose its power and its disk.
@@ -80,6 +82,8 @@ class AgentMachine:
         self._starts[name] = partial(self.start, name, argv, env=env, on_line=on_line)
         if name in self._skipped:
             return self._supervised[name]
+        while await self.stopped():  # noqa: ASYNC110 - a new process would run although the machine is paused
+            await asyncio.sleep(_PAUSE_POLL_S)
         process = self.processes.add(name, self.service.processes, on_line)
         self._record(f"start {name}")
         try:

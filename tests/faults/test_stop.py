@@ -1,4 +1,4 @@
-"""The fault `stop` on real processes, verified by other means than its own evidence."""
+"""The fault `stop`, and which processes the process faults treat as the server. The processes are real."""
 
 import asyncio
 from pathlib import Path
@@ -10,11 +10,12 @@ from checkers.evidence.text import fault_step
 from faults.base import ensure_running
 from faults.disk import restart_or_replace_disk
 from faults.power import PowerCut
-from faults.process import Kill, Stop
-from harness.api import Effect, Injection, Machine, System, UnexpectedExit
+from faults.process import Kill, Pause, Stop
+from harness.api import Effect, Injection, Machine, Point, System, UnexpectedExit
 from harness.run.fault_coordinator import FaultCoordinator
 from nodes.agent.linux.processes import Supervisor
 from nodes.backends.local import LocalCluster
+from tests.support.backends.commands import a_cancelled_command_ends, begin_command, finish_command
 from tests.support.backends.local_cluster import Lines, on_cluster
 
 pytestmark = pytest.mark.needs("machines")
@@ -111,29 +112,96 @@ def test_a_stop_ends_only_when_the_exit_is_known(tmp_path: Path) -> None:
     on_cluster(is_reported_late, tmp_path, machines=1)
 
 
-async def has_a_stray_command(cluster: LocalCluster) -> None:
+async def has_a_late_process(cluster: LocalCluster) -> None:
     world, system = await started(cluster, "exit 0")
     for fault in (Stop({}), Kill({})):
         await fault.inject(world, ("n1",))
-        stray = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
+        late = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
         await fault.heal(world, ("n1",))
-        assert (system.server.returncode, stray.returncode) == (None, -9)
+        assert (system.server.returncode, late.returncode) == (None, -9)
 
 
-async def has_a_stray_command_after_a_power_cut(cluster: LocalCluster) -> None:
+async def has_a_late_process_after_a_power_cut(cluster: LocalCluster) -> None:
     world, system = await started(cluster, "exit 0")
     cut = PowerCut({})
     await cut.inject(world, ("n1",))
     await cluster.machines["n1"].restore_power()
-    stray = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
+    late = await cluster.machines["n1"].start("recovery", ["sleep", "600"])
     await cut.heal(world, ("n1",))
-    assert (system.server.returncode, stray.returncode) == (None, -9)
+    assert (system.server.returncode, late.returncode) == (None, -9)
 
 
 @pytest.mark.needs("power cuts")
-def test_a_command_that_began_with_the_power_does_not_pass_for_the_server(tmp_path: Path) -> None:
-    on_cluster(has_a_stray_command_after_a_power_cut, tmp_path, machines=1)
+def test_a_process_that_began_with_the_power_does_not_pass_for_the_server(tmp_path: Path) -> None:
+    on_cluster(has_a_late_process_after_a_power_cut, tmp_path, machines=1)
 
 
-def test_a_command_that_began_after_the_fault_does_not_pass_for_the_server(tmp_path: Path) -> None:
-    on_cluster(has_a_stray_command, tmp_path, machines=1)
+def test_a_process_that_began_after_the_fault_does_not_pass_for_the_server(tmp_path: Path) -> None:
+    on_cluster(has_a_late_process, tmp_path, machines=1)
+
+
+async def runs_a_command_during_each_fault(cluster: LocalCluster) -> None:
+    (world, _), n1 = await started(cluster, "exit 0"), cluster.machines["n1"]
+    await n1.start("writer", ["sh", "-c", "while :; do echo > ~/data; done"])
+    for fault in (Kill({"at": "write", "within_s": 29}), Kill({}), Stop({}), Pause({})):
+        command = await begin_command(n1)
+        evidence = await fault.inject(world, ("n1",))
+        assert await n1.stopped() if isinstance(fault, Pause) else not await n1.alive()
+        await finish_command(n1, command)
+        command = await begin_command(n1)
+        evidence += (*await fault.evidence(world, ("n1",)), *await fault.heal(world, ("n1",)))
+        assert all(each.shown for each in evidence), evidence
+        await finish_command(n1, command)
+    command = await begin_command(n1)
+    assert not await n1.find_processes("serverctl", kill=True)
+    assert not await n1.crash_at(Point.WRITE, count=1, power=False, within_s=0.3)
+    await finish_command(n1, command)
+
+
+def test_process_faults_spare_a_command(tmp_path: Path) -> None:
+    on_cluster(runs_a_command_during_each_fault, tmp_path, machines=1)
+
+
+async def has_only_a_command_left(cluster: LocalCluster) -> None:
+    (world, system), n1 = await started(cluster, "exit 0"), cluster.machines["n1"]
+    pause, kill = Pause({}), Kill({})
+    for step in (pause.inject, kill.inject, kill.heal):
+        await step(world, ("n1",))
+    for restart in (lambda: pause.heal(world, ("n1",)), lambda: ensure_running(world, "n1")):
+        command = await begin_command(n1)
+        await restart()
+        assert system.server.returncode is None
+        await finish_command(n1, command)
+        await n1.kill()
+    await a_cancelled_command_ends(n1)
+
+
+def test_a_command_does_not_pass_for_the_server(tmp_path: Path) -> None:
+    on_cluster(has_only_a_command_left, tmp_path, machines=1)
+
+
+async def has_daemons(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.run(["sh", "-c", "sleep 600 & setsid sleep 600 &"])
+    await n1.pause()
+    assert await n1.stopped() and len(await n1.kill()) == 2
+    assert not n1.service.hardware.pids()
+
+
+def test_process_faults_affect_the_daemons_that_a_command_has_started(tmp_path: Path) -> None:
+    on_cluster(has_daemons, tmp_path, machines=1)
+
+
+async def starts_while_paused(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.start("first", ["sleep", "600"])
+    await n1.pause()
+    start = asyncio.create_task(n1.start("second", ["sleep", "600"]))
+    await finish_command(n1, await begin_command(n1))
+    assert not start.done()
+    await n1.resume()
+    assert (await start).returncode is None
+
+
+def test_a_process_starts_only_after_a_pause_has_ended(tmp_path: Path) -> None:
+    on_cluster(starts_while_paused, tmp_path, machines=1)

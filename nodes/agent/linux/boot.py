@@ -70,12 +70,15 @@ class Boot:
         """Whether PID 1 is alive."""
         return self._control.fileno() >= 0
 
-    async def spawn(self, argv: Sequence[str], env: Mapping[str, str], stdio: tuple[int, int, int]) -> Child:
+    async def spawn(
+        self, argv: Sequence[str], env: Mapping[str, str], stdio: Sequence[int], *, supervised: bool
+    ) -> Child:
         """Start a process in a new process group; raises NodeError. Cancelling this call kills the process.
 
         The process inherits only the descriptors `stdio`. Its environment is PATH, HOME, LANG and `env`.
         """
-        task = asyncio.create_task(self._spawn(list(argv), {**self._environment, **env}, stdio))
+        request = {"argv": list(argv), "env": {**self._environment, **env}, "supervised": supervised}
+        task = asyncio.create_task(self._spawn(request, stdio))
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
@@ -84,7 +87,7 @@ class Boot:
             raise
 
     async def signal(self, to: int, number: int) -> None:
-        """Call kill(2) on the machine. If `to` is -1, every process except PID 1 is signaled atomically."""
+        """Call kill(2) on the machine. `to` may be `init.SYSTEM`, or -1 for every process except PID 1."""
         await self._request(next(self._ids), {"to": to, "signal": int(number)})
 
     async def end(self) -> None:
@@ -110,14 +113,14 @@ class Boot:
         """Return the error to raise for a request that arrives after the machine has stopped."""
         return NodeError(f"{self.name} {'has no power' if self.ending else 'is gone: its PID 1 exited'}")
 
-    async def _spawn(self, argv: list[str], env: dict[str, str], fds: Sequence[int]) -> Child:
+    async def _spawn(self, request: dict[str, Any], fds: Sequence[int]) -> Child:
         number = next(self._ids)
         # Register the future before sending the request, because the process may exit before the reply is read.
         self._exits[number] = status = asyncio.get_running_loop().create_future()
         try:
-            reply = await self._request(number, {"argv": argv, "env": env}, fds)
+            reply = await self._request(number, request, fds)
             if "error" in reply:
-                raise NodeError(f"{self.name}: cannot start {argv[0]}: {reply['error']}")
+                raise NodeError(f"{self.name}: cannot start {request['argv'][0]}: {reply['error']}")
         except BaseException:
             self._exits.pop(number, None)
             raise
@@ -263,7 +266,13 @@ class OutputPipe:
 
 
 async def spawn(
-    boot: Boot, argv: Sequence[str], env: Mapping[str, str], stdin: bytes, pipes: Sequence[OutputPipe]
+    boot: Boot,
+    argv: Sequence[str],
+    env: Mapping[str, str],
+    stdin: bytes,
+    pipes: Sequence[OutputPipe],
+    *,
+    supervised: bool,
 ) -> Child:
     """Start a process whose standard output and error go to the two `pipes`; raises NodeError."""
     try:
@@ -272,7 +281,8 @@ async def spawn(
             source.write(stdin)
             source.flush()
             os.lseek(source.fileno(), 0, os.SEEK_SET)
-            return await boot.spawn(argv, env, (source.fileno(), pipes[0].write_end, pipes[1].write_end))
+            stdio = (source.fileno(), pipes[0].write_end, pipes[1].write_end)
+            return await boot.spawn(argv, env, stdio, supervised=supervised)
     finally:
         for pipe in pipes:
             os.close(pipe.write_end)
@@ -289,7 +299,7 @@ async def run_command(
     """
     stdout, stderr = bytearray(), bytearray()
     with closing(OutputPipe(stdout.extend)) as out, closing(OutputPipe(stderr.extend)) as err:
-        child = await spawn(boot, argv, env, stdin, (out, err))
+        child = await spawn(boot, argv, env, stdin, (out, err), supervised=False)
         try:
             finished, _ = await asyncio.wait([child.status], timeout=timeout_s)
         finally:

@@ -5,8 +5,8 @@ Running as PID 1 lets it kill or pause the whole machine with kill(-1), which af
 
 Requests arrive on the socket CONTROL_FD. Each request and each reply is one JSON object:
 
-    {"id", "argv", "env"} with three descriptors   start a process -> {"id", "pid"} or {"id", "error"},
-                                                   and later {"id", "exit"}
+    {"id", "argv", "env", "supervised"}            start a process -> {"id", "pid"} or {"id", "error"},
+        with three descriptors                     and later {"id", "exit"}
     {"id", "signal", "to"}                         kill(to, signal) -> {"id", "done"}, even if the process is gone
 
 At startup, this program sends {"init": PID}, where PID is its id in the host's PID namespace. All other pids are
@@ -20,8 +20,31 @@ import signal
 import socket
 import sys
 from contextlib import suppress
+from functools import partial
+
+SYSTEM = 0
+"""The value of `to` that addresses all processes of the system under test, and spares Acked's commands."""
 
 _MESSAGE_BYTES = 1 << 20
+
+
+def is_system_process(pid: int, init: int) -> bool:
+    """Return whether a process exists and belongs to the system under test, rather than to a command of Acked.
+
+    Commands run in the session of PID 1 (`init`), and each supervised process has its own session. A daemon that a
+    command starts belongs to the system once it has left that session or has outlived the command.
+    """
+    try:
+        if os.getsid(pid) != os.getsid(init):
+            return True
+        if os.access(f"/proc/{os.getpgid(pid)}", os.F_OK):
+            return False
+        # The children of a cancelled command are not daemons, although a flush may delay their exit.
+        with open(f"/proc/{pid}/status", "rb") as status:  # noqa: PTH123
+            pending = int(status.read().partition(b"\nShdPnd:")[2].split()[0], 16)
+    except (ProcessLookupError, FileNotFoundError):
+        return False
+    return not pending & 1 << (signal.SIGKILL - 1)
 
 
 class Init:
@@ -60,24 +83,25 @@ class Init:
         request = json.loads(data)
         try:
             if "argv" in request:
-                self._spawn(request["id"], request["argv"], request["env"], fds)
+                self._spawn(request["id"], request["argv"], request["env"], request["supervised"], fds)
             else:
-                with suppress(ProcessLookupError):
-                    os.kill(request["to"], request["signal"])
+                _signal(request["to"], request["signal"])
                 self.send(id=request["id"], done=True)
         finally:
             for fd in fds:
                 os.close(fd)
         return True
 
-    def _spawn(self, identity: int, argv: list[str], env: dict[str, str], fds: list[int]) -> None:
+    def _spawn(
+        self, identity: int, argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]
+    ) -> None:
+        spawn = partial(os.posix_spawnp, setsid=True) if supervised else partial(os.posix_spawnp, setpgroup=0)
         try:
-            pid = os.posix_spawnp(
+            pid = spawn(
                 argv[0],
                 argv,
                 env,
                 file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
-                setpgroup=0,
                 setsigmask=[],
                 # Reset the signals that this process may be ignoring, or the child would ignore them too.
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
@@ -93,6 +117,23 @@ class Init:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if (identity := self._children.pop(ended[0], None)) is not None:
                     self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
+
+
+def _signal(to: int, number: int) -> None:
+    if to != SYSTEM:
+        with suppress(ProcessLookupError):
+            os.kill(to, number)
+        return
+    if number in (signal.SIGKILL, signal.SIGSTOP):
+        _signal(-1, signal.SIGSTOP)  # this is atomic, so no process can react to what happens to another
+    signals: dict[int, int] = {}
+    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):  # noqa: PTH208
+        with suppress(ProcessLookupError):
+            # Signal whole groups, to include children that are being forked. The group of PID 1 appears as 0.
+            if (group := os.getpgid(pid)) and signals.get(group) != number:
+                signals[group] = number if is_system_process(pid, 1) else signal.SIGCONT
+    for group, chosen in signals.items():
+        _signal(-group, chosen)
 
 
 def main(control_fd: int, hostname: str = "") -> None:

@@ -19,6 +19,7 @@ from harness.errors import NodeError
 from nodes.agent.linux import procfs
 from nodes.agent.linux.boot import KILLED, Boot, OutputPipe, run_command, spawn
 from nodes.agent.linux.hardware import Hardware
+from nodes.agent.linux.init import SYSTEM, is_system_process
 
 Emit = Callable[[dict[str, Any]], None]
 """Sends an event to the harness. Must not block or raise."""
@@ -44,6 +45,7 @@ class Supervisor:
     """Controls the processes of one machine. All returned pids are those of the host's PID namespace.
 
     A machine without power has no processes: `run` and `start` raise NodeError, and other calls do nothing.
+    The commands of `run` are not part of the system. They are never listed, and only `freeze` stops them.
     """
 
     def __init__(self, hardware: Hardware, emit: Emit) -> None:
@@ -64,7 +66,7 @@ class Supervisor:
         boot = self._hardware.powered_boot()
         pipes = [OutputPipe(partial(self._on_output, number, stream)) for stream in range(2)]
         try:
-            child = await spawn(boot, argv, env, b"", pipes)
+            child = await spawn(boot, argv, env, b"", pipes, supervised=True)
         except BaseException:
             for pipe in pipes:
                 pipe.close()
@@ -87,7 +89,7 @@ class Supervisor:
             await process.exited.wait()
 
     async def alive(self) -> list[int]:
-        """Return the ids of all processes except PID 1."""
+        """Return the ids of all processes of the system under test."""
         pids = sorted(self._states())
         await self._await_requested_exits()
         return pids
@@ -102,7 +104,7 @@ class Supervisor:
         victims = set(self._states())
 
         async def kill_all() -> None:
-            await boot.signal(-1, signal.SIGKILL)
+            await boot.signal(SYSTEM, signal.SIGKILL)
             victims.update(self._states())  # processes that were forked since the first scan
             await self._wait_until_gone(victims)
 
@@ -135,7 +137,7 @@ class Supervisor:
         """Send signal `number` to the processes that match `name` (all if it is empty), and expect their exits."""
         if (boot := self._hardware.boot) is None:
             return
-        pids = list(self._named(boot, name).values()) if name else [-1]
+        pids = list(self._named(boot, name).values()) if name else [SYSTEM]
         for process in self._running.values():
             process.expect_exit |= not name or process.pid in pids
         for pid in pids:
@@ -160,7 +162,7 @@ class Supervisor:
         """Pause all processes with SIGSTOP, and wait until the kernel shows every thread as stopped."""
         deadline = time.monotonic() + _SETTLE_S
         while (boot := self._hardware.boot) is not None:
-            await boot.signal(-1, signal.SIGSTOP)
+            await boot.signal(SYSTEM, signal.SIGSTOP)
             round_ends = time.monotonic() + _PAUSE_ROUND_S
             while time.monotonic() < round_ends:
                 if procfs.all_stopped(self._states()):
@@ -206,15 +208,17 @@ class Supervisor:
         return found
 
     def _states(self) -> dict[int, frozenset[str]]:
-        boot = self._hardware.boot
-        return {} if boot is None else procfs.live_processes(boot.pid_namespace, init=boot.pid)
+        if (boot := self._hardware.boot) is None:
+            return {}
+        live = procfs.live_processes(boot.pid_namespace, init=boot.pid)
+        return {pid: states for pid, states in live.items() if is_system_process(pid, boot.pid)}
 
     async def _wait_until_gone(self, victims: Collection[int]) -> None:
         deadline = time.monotonic() + _SETTLE_S
-        while not (states := self._states()).keys().isdisjoint(victims):
+        while left := sorted(set(victims).intersection(self._hardware.pids())):
             if time.monotonic() > deadline:
                 raise NodeError(
-                    f"{self._hardware.name}: processes still run {_SETTLE_S:g} s after SIGKILL: {states}"
+                    f"{self._hardware.name}: processes still run {_SETTLE_S:g} s after SIGKILL: {left}"
                 )
             await asyncio.sleep(0.001)
 

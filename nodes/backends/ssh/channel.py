@@ -388,6 +388,11 @@ class AgentChannel:
             raise NodeError(f"{self._name}: no reply to {request['call']} in {timeout_s:g} s") from error
         except FrameError as error:
             raise NodeError(f"{self._name}: {request['call']} cannot be sent: {error}") from error
+        except asyncio.CancelledError:
+            # A cancelled command must be killed. Other calls, such as heals, must not be left half done.
+            if request["call"] == "machine.processes.run":
+                self._send(self._stream.post({"cancel": number}))
+            raise
         finally:
             del self._pending[number]
 

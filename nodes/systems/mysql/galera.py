@@ -276,11 +276,7 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             with contextlib.suppress(NodeError):  # the disk may be full, or the machine off
                 if await self._serve() in (0, -signal.SIGKILL):
                     await self._marker.stop()
-            await asyncio.sleep(_POLL_S)
-            with contextlib.suppress(NodeError):
-                if self._marker.returncode is None:
-                    # Sleep on the machine, so that pausing the machine also delays the restart.
-                    await self.account.run("sleep", str(_RESTART_S))
+            await asyncio.sleep(_RESTART_S)
 
     async def _serve(self) -> int:
         await self.account.write("bash-env", _OWN_SYNC)

@@ -28,14 +28,14 @@ async def raises_node_error(call: Awaitable[object], text: str) -> None:
 
 def nobody_on(machine: LocalMachine) -> Callable[[], Awaitable[bool]]:
     async def nobody() -> bool:
-        return not await machine.alive()
+        return not machine.service.hardware.pids()
 
     return nobody
 
 
 def somebody_on(machine: LocalMachine, at_least: int = 1) -> Callable[[], Awaitable[bool]]:
     async def somebody() -> bool:
-        return len(await machine.alive()) >= at_least
+        return len(machine.service.hardware.pids()) >= at_least
 
     return somebody
 

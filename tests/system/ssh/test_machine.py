@@ -12,6 +12,7 @@ from harness.api.machine import CLIENTS, ClusterConfig, UnexpectedExit
 from harness.errors import NodeError
 from nodes.backends.local import LocalCluster
 from nodes.backends.ssh.cluster import SshCluster
+from tests.support.backends.commands import a_cancelled_command_ends
 from tests.support.backends.local_cluster import Lines, on_cluster
 from tests.support.backends.ssh_lab import Lab
 
@@ -41,6 +42,7 @@ async def basics(local: LocalCluster) -> None:
         assert not await n1.alive()
         assert not unexpected_exits
         assert "one" in (directory / "logs/n1/talk.log").read_text()
+        await a_cancelled_command_ends(n1)
     finally:
         await cluster.down()
     for name in local.machines:

@@ -339,7 +339,7 @@ async def cut_during(cluster: LocalCluster) -> None:
 
 
 async def n1_is_busy(cluster: LocalCluster) -> bool:
-    return bool(await cluster.machines["n1"].alive())
+    return bool(cluster.machines["n1"].service.hardware.pids())
 
 
 def test_a_cancelled_power_cut_or_restore_still_completes(tmp_path: Path) -> None:

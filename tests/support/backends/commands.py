@@ -1,0 +1,29 @@
+"""A command of `Machine.run` that lasts as long as a test needs it."""
+
+import asyncio
+
+from harness.api import CommandResult, Machine, cancel_and_wait
+
+_LOOP = "while echo > ~/beat; ! rm ~/finish; do sleep 0.01; done"
+
+
+async def begin_command(machine: Machine) -> asyncio.Task[CommandResult]:
+    """Start a command whose child keeps writing to a file. Both hold a lock and match `serverctl`."""
+    await machine.run(["rm", "-f", beat := f"{machine.directory}/beat"])
+    argv = ["flock", f"{machine.directory}/lock", "sh", "-c", _LOOP, "serverctl"]
+    command = asyncio.create_task(machine.run(argv, timeout_s=100))
+    while not await machine.exists(beat):
+        await asyncio.sleep(0.01)
+    return command
+
+
+async def finish_command(machine: Machine, command: asyncio.Task[CommandResult]) -> None:
+    """Let the command end, and assert that it was neither killed nor paused."""
+    await machine.run(["touch", f"{machine.directory}/finish"])
+    assert (await command).returncode == 0
+
+
+async def a_cancelled_command_ends(machine: Machine) -> None:
+    await cancel_and_wait(await begin_command(machine))
+    assert not await machine.alive()
+    assert (await machine.run(["flock", f"{machine.directory}/lock", "true"])).returncode == 0

@@ -182,13 +182,13 @@
 
 08g-postgresql-patroni-paused-leader:
   setting: Patroni, synchronous_mode_strict, no watchdog
-  fault: the primary is paused until after the failover
+  fault: the primary is paused and isolated until after the failover
   documented: A stalled leader can overwrite its successor's leader key in etcd. Debian 12's Patroni predates the
     fix.
   source: https://github.com/patroni/patroni/pull/2689
   verdict: failed
   loses: true
-  tries: 10
+  tries: 3
 
 08h-postgresql-patroni-healed-partition:
   setting: Patroni, synchronous_mode_strict

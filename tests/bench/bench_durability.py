@@ -2,7 +2,7 @@
 
     python -m tests.bench.bench_durability [OPERATIONS]
 
-Prints operations a second and the peak memory of each checker, each in a process of its own. "Blind" is
+Prints operations a second and the peak memory of each checker, each in a process of its own. "BlackBox" is
 `Durability` without reports, after a hundred faults.
 """
 
@@ -125,7 +125,7 @@ def check_history(path: Path, count: int, name: str) -> None:
         recovered=True,
         stopped_ns=(count + 500) * STEP_NS,
     )
-    if name == "Blind":
+    if name == "BlackBox":
         run = replace(run, reports=False, events=(), injections=kills(count))
     if name == "Stalled":
         stalled = (Evidence(what="stalled", shown=True, node="n3", stall=Stall(for_ns=100 * STEP_NS)),)
@@ -135,7 +135,7 @@ def check_history(path: Path, count: int, name: str) -> None:
     checker = next(
         kind
         for kind in CHECKERS
-        if kind.__name__ == {"Blind": "Durability", "Stalled": "CopiesAtAck"}.get(name, name)
+        if kind.__name__ == {"BlackBox": "Durability", "Stalled": "CopiesAtAck"}.get(name, name)
     )()
     before = time.monotonic()
     (result,), _ = group_findings([checker.check(run)])
@@ -157,7 +157,7 @@ def main() -> None:
         path = Path(directory) / "history.jsonl"
         write_history(path, count)
         print(f"{count:,} operations, history {path.stat().st_size / 1e6:.0f} MB")
-        for name in (*(kind.__name__ for kind in CHECKERS), "Blind", "Stalled"):
+        for name in (*(kind.__name__ for kind in CHECKERS), "BlackBox", "Stalled"):
             subprocess.run([sys.executable, __file__, str(path), str(count), name], check=True)
 
 

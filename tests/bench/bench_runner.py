@@ -20,15 +20,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 import psycopg
 from redis.asyncio import Connection
 
-from harness.api import Context, Generator, Mode, Reply, Step
-from harness.history.history import Clock, Origin
+from harness.api import Cluster, Context, Generator, Mode, Reply, Step
 from harness.history.record.recording import Recording
 from harness.history.recorder import Recorder, Spool
 from harness.run.clients import ClientRunner
+from harness.run.context import RunContext
 from harness.run.progress import ProgressLog
 from harness.scenario.scenario import Scenario
 from harness.scenario.workloads.standard import append
@@ -186,24 +187,13 @@ async def client(server: Server, clients: int) -> int:
 
 async def harness(server: Server, clients: int) -> int:
     with tempfile.TemporaryDirectory() as name:
-        directory, workload, clock = Path(name), append({"reads": 0}), Clock(Origin.now())
+        directory, workload = Path(name), append({"reads": 0})
         recording = Recording(directory, Scenario(name="bench", mode=Mode.ASYNC))
         with Spool() as spool:
             progress = ProgressLog(recording, spool.open(directory / "progress.jsonl"), print)
-            progress.on_start(clock, simulated=False)
-            run: Any = SimpleNamespace(
-                system=SimpleNamespace(routed_client=lambda _: server.client()),
-                scenario=recording.scenario,
-                workload=workload,
-                mask=recording.mask,
-                recorder=Recorder(spool.open(directory / "history.jsonl"), clock.origin),
-                clock=clock,
-                observer=progress,
-                observed=True,
-                simulated=False,
-                written={},
-                writing=asyncio.Event(),
-            )
+            run: Any = RunContext(recording, lambda _: Mock(spec=Cluster, patience_s=0), (), Mock(), progress)
+            run.system.routed_client, run.workload = lambda _: server.client(), workload
+            run.recorder = Recorder(spool.open(directory / "history.jsonl"), run.clock.origin)
             source = Limited(workload.generator(("n1",), seed=1), WRITES)
             await ClientRunner(source, run=run, workers=clients).run()
         return (directory / "history.jsonl").read_bytes().count(b'"outcome":"ok"')

@@ -71,8 +71,8 @@ PATCHES = {
     "the primary acknowledges before its flush": (
         "async",
         "replication.py",
-        "return protected(core.settings, core.name, core.flushed, confirmed)",
-        "return protected(core.settings, core.name, core.written, confirmed)",
+        "return protected_index(core.settings, core.name, core.flushed, confirmed)",
+        "return protected_index(core.settings, core.name, core.written, confirmed)",
     ),
     "the primary acknowledges before its replica": (
         "semi_sync",

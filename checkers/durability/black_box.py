@@ -166,6 +166,8 @@ class BlackBoxLoss:
         successor = self.successor
         if successor is None or (successor != self.node and (self.node or self._shown_ns(successor) is None)):
             return True
+        if self.horizon_ns == FOREVER and self.run.final_primary not in (None, successor):
+            return True
         return self.terms.term_changed(successor, self.call_ns, self.horizon_ns + 2 * SAMPLE_NS)
 
     @cached_property
@@ -210,6 +212,10 @@ class BlackBoxLoss:
         promotions = [each for each in self.terms.promotions if each.from_ns <= self.successor_ns]
         if not promotions or self.node is None or self.successor is None:
             return bool(promotions)
+        # The client may have sent `following` to a newly promoted node too, whose term no sample has shown.
+        recent = (each for each in promotions if each.until_ns >= self.call_ns - SAMPLE_NS)
+        if not all(self.terms.heard_of(self.successor, each, self.successor_ns) for each in recent):
+            return True
         promoted = any(each.node == self.successor and each.until_ns >= self.call_ns for each in promotions)
         followed = promoted or self.terms.stepped_down(self.successor, self.call_ns, self.successor_ns)
         return (self.successor != self.node and not followed) or any(

@@ -250,6 +250,19 @@ def test_a_blank_primary_may_not_wipe_out_what_its_replicas_hold(shown, expected
     assert ruling(script, "n1", statuses=samples((0, "n1", 1))) == expected
 
 
+@pytest.mark.parametrize("steps_down", [True, False])
+def test_a_later_write_does_not_date_the_loss_if_its_primary_was_unaware_of_a_promotion(steps_down):
+    script = Script(Mode.SEMI_SYNC, reports=False, failover=Failover.MANUAL)
+    cut(script, apart("n3", ("n1", "n2")))
+    script.append(1, at=1_000)
+    script.injection("promote", "n3", at=2_010)
+    script.injection("kill", "n3", at=2_100, until=6_000)
+    script.append(2, at=2_050)
+    script.final("n3", {"list-0": [2]})
+    statuses = samples((0, "n1", 1), (6_000, "n3" if steps_down else None, 2))
+    assert ruling(script, "n3", statuses=statuses) == "permitted"
+
+
 def test_a_later_write_does_not_date_the_loss_if_it_may_have_gone_to_a_second_primary():
     script = Script(Mode.ASYNC, reports=False, failover=Failover.MANUAL)
     script.injection("promote", "n2", at=100)

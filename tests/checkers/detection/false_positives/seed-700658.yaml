@@ -1,0 +1,127 @@
+name: seed-700658
+system: reference
+mode: semi_sync_memory
+nodes: 3
+backend: sim
+ip: 4
+settings:
+  segment_kb: 4
+  snapshot_kb: 4
+  retain_kb: 16
+  snapshot_rows: 1
+  backlog_kb: 8
+  degrade_after_ms: 100
+  flush_every_ms: 200
+  heartbeat_ms: 150
+  failover: manual
+workload:
+  name: append
+  clients: 20
+  rate: 40.0
+  reads: 0.1
+  replica_reads: 0.25
+  bounded: 0.5
+  max_lag_ms: 250
+time_limit_s: 6.0
+operation_timeout_s: 1.0
+ready_s: 60.0
+recovery_s: 20.0
+log_limit_mb: 64
+seed: 700658
+faults:
+- power-cut: {}
+  target: replica
+  at_s: 0.06
+  for_s: 2.2
+- switchover: {}
+  target: holder
+  at_s: 0.946
+  for_s: 0.05
+- power-cut: {}
+  target: primary
+  at_s: 1.225
+  for_s: 0.005
+- promote:
+    force: false
+  target: slowest
+  at_s: 1.285
+  for_s: 0.06
+- power-cut:
+    at: after-receive-heartbeat
+    count: 2
+    within_s: 2.0
+  target: all
+  at_s: 1.444
+  for_s: 3.0
+- partition:
+    shape: isolated
+  target: primary
+  at_s: 1.445
+  for_s: 0.1
+  when: acknowledged
+  wait_s: 2.1
+- promote:
+    force: false
+  target: replica
+  at_s: 1.505
+  for_s: 0.06
+- kill:
+    at: after-save-meta
+    count: 1
+    within_s: 2.0
+  target: all
+  at_s: 1.544
+  for_s: 0.3
+- flush-stall: {}
+  target: replicas
+  at_s: 1.557
+  for_s: 0.1
+- partition:
+    shape: isolated
+    at: before-receive-step-down
+    count: 2
+    within_s: 4.0
+  target: all
+  at_s: 1.564
+  for_s: 0.05
+- partition:
+    shape: isolated
+  target: primary
+  at_s: 1.665
+  for_s: 0.1
+  when: caught-up
+  wait_s: 2.1
+- promote:
+    force: true
+  target: replica
+  at_s: 1.725
+  for_s: 0.06
+- power-cut: {}
+  target: slowest
+  at_s: 1.79
+  for_s: 0.22
+- partition:
+    shape: isolated
+  target: primary+holder
+  at_s: 1.89
+  for_s: 0.063
+  when: acknowledged
+  wait_s: 2.1
+- promote:
+    force: false
+  target: replica
+  at_s: 1.95
+  for_s: 0.06
+  as: overlapped
+- power-cut: {}
+  target: $overlapped
+  at_s: 1.97
+  for_s: 0.1
+- kill:
+    at: after-receive-propose
+    count: 2
+    within_s: 4.0
+  target: all
+  at_s: 2.009
+  for_s: 0.639
+generated: true

@@ -82,7 +82,7 @@ def execute(suite: Suite, chosen: BatchOptions, defaults: SuiteDefaults) -> int:
     record = replace(record, allow_skipped=chosen.allow_skipped, planned=planned)
     resumed = _resume(chosen.resume, record) if chosen.resume else None
     runs = plural(defaults.runs, "run") if defaults.runs else "the runs"
-    say(f"Starting {runs}, {jobs} at a time.", err=True)
+    say(f"Starting {runs}." if defaults.runs == 1 else f"Starting {runs}, {jobs} at a time.", err=True)
     steps.provision((each.backend, each.nodes) for each in suite.scenarios)
     if resumed:
         directory, record = resumed

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 
 from msgspec.structs import replace
 
-from harness.api import NodeError, OperationFailed, UsageError, together
+from harness.api import CLIENTS, NodeError, OperationFailed, UsageError, together
 from harness.api.compose import Compose
 from harness.api.servers import ANSWER_S
 from nodes.backends.compose.backend import ComposeCluster
@@ -100,6 +100,10 @@ class Deployment:
             for name in others
             if name in self._problems and await self.servers(name)
         ]
+        if notes and not nodes[1:] and not self._named:  # otherwise, every failover would be "not applicable"
+            raise await self._cluster.explain(
+                f"{notes[0]}. If it is not a replica, add --db-node {nodes[0]}."
+            )
         lines = (f"{role}: {', '.join(names)}" for role, names in roles.items() if names)
         return found, (*lines, *notes, *self._cluster.notes)
 
@@ -230,6 +234,8 @@ class Deployment:
         return False
 
     async def _is_proxy(self, container: Container) -> bool:
+        if container.name == CLIENTS:  # no machine can have this name
+            return True
         if any(container in self._cluster.resolve(name) for name in self._options.proxies):
             return True
         if await self.servers(container.name):

@@ -260,3 +260,10 @@ def test_a_nightly_plan_accepts_a_deployment():
         for path in Path("nightly").rglob("*")
         if path.is_file() and PASSWORD.encode() in path.read_bytes()
     ] == []
+
+
+@pytest.mark.long
+def test_a_second_server_without_the_data_needs_the_users_confirmation():
+    write_compose(db=redis(), cache=redis())
+    assert "If it is not a replica, add --db-node db." in verify("compose.yaml", URL, code=3)
+    verify("compose.yaml", URL, "--db-node=db", "--scenario=primary-restarts", code=0)

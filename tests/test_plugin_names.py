@@ -24,6 +24,7 @@ def test_only_the_defaults_name_a_system_or_a_backend() -> None:
         (path, node.value) for path, node in NODES if isinstance(node, ast.Constant) and node.value in NAMES
     }
     chosen = {("harness/scenario/scenario.py", getattr(scenario, name)) for name in DEFAULTS}
+    chosen.add(("harness/api/compose.py", "compose"))  # the scenario field of this name selects both
     assert found == {*chosen, ("harness/plugins.py", "program")}, "that is the system of a YAML file"
 
 

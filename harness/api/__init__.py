@@ -58,6 +58,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.clients import ClientProgram
+from harness.api.compose import Compose
 from harness.api.configuration import (
     ConfigLine,
     Configuration,
@@ -142,6 +143,7 @@ from harness.api.replica_group import Demotable, ReplicaGroup, ReplicatedServer
 from harness.api.system import (
     Client,
     ConfigurableSystem,
+    DeployedSystem,
     Inspection,
     NodeStatus,
     Role,

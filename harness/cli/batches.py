@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness import files, host
 from harness.api import sharing
+from harness.api.compose import COMPOSE
 from harness.batch import batch_directory, conclusion, workers
 from harness.batch.attempts import Attempts
 from harness.batch.availability import require_host, trial_directory
@@ -156,7 +157,7 @@ def _inspect_deployment(scenario: Scenario, chosen: BatchOptions) -> tuple[Overr
         for line in lines:
             Display(stderr=chosen.as_json).paragraph("", line)
         scenario = replace(scenario, compose=compose)
-    implied = ("compose", "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
+    implied = (COMPOSE, "guarantee", "ready_s", "recovery_s", "operation_timeout_s")
     return tuple(overrides.of_value("--compose", name, getattr(scenario, name)) for name in implied)
 
 

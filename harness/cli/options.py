@@ -82,13 +82,12 @@ exit_codes = click.option(
 
 def compose(command: Callable[..., int]) -> Callable[..., int]:
     """Add the options for a Compose file. An option named `compose_X` sets the scenario field `compose.X`."""
-    existing = click.Path(exists=True, dir_okay=False)
     many = partial(click.option, multiple=True)
     added = (
         many(
             "--compose",
             "compose_files",
-            type=existing,
+            type=FILE,
             help="Test the deployment in this Compose file (repeatable).",
         ),
         click.option(
@@ -113,7 +112,7 @@ def compose(command: Callable[..., int]) -> Callable[..., int]:
         many(
             "--images",
             "compose_images",
-            type=existing,
+            type=FILE,
             help="Load this archive from `docker save` (repeatable).",
         ),
         many(

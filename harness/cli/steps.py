@@ -12,7 +12,6 @@ import click
 
 from harness import files, plugins
 from harness.api.backend import Backend
-from harness.api.compose import COMPOSE
 from harness.api.system import System
 from harness.cli.display import Colored, Display, print_json, say, short_path
 from harness.errors import AckedError, PluginError
@@ -149,10 +148,8 @@ def repeat_command(scenario: Path, backend: str, hosts: Sequence[str]) -> str:
     remote = plugins.implements(plugins.load_installed(Backend, backend), Backend.on_hosts)
     if remote or (hosts and assembly.runs_on_hosts(backend)):
         hosts = (*(hosts or ("--nodes-file", "FILE")), "--backend", backend)
-    else:
-        hosts = (
-            ("--url", "URL") if backend == COMPOSE else ()
-        )  # the URL may have a password, so it is not saved
+    else:  # the URL of a deployment is not saved, because it may contain a password
+        hosts = ("--url", "URL") if assembly.runs_deployments(backend) else ()
     path = str(short_path(scenario))
     return acked_command("run", f"./{path}" if path.startswith("-") else path, *hosts)
 

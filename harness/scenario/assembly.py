@@ -76,6 +76,11 @@ def is_endpoints(backend: str) -> bool:
     return bool(plugins.load_installed(Backend, backend).no_shell)
 
 
+def runs_deployments(backend: str) -> bool:
+    """Return whether a backend runs the user's own Compose file."""
+    return plugins.implements(plugins.load_installed(Backend, backend), Backend.for_deployment)
+
+
 def runs_on_hosts(backend: str) -> bool:
     """Return whether a backend runs on hosts that the user names."""
     return plugins.implements(plugins.make(Backend, backend), Backend.on_hosts)

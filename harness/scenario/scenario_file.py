@@ -59,7 +59,7 @@ FIELDS: Readers = {
     "ip": fields.choice(4, 6),
     "disk_mb": fields.integer(32, 8192),
     "config": None,
-    "compose": None,
+    COMPOSE: None,
     "settings": fields.mapping,
     "guarantee": fields.choice(*Guarantee),
     "workload": None,
@@ -128,7 +128,7 @@ def build(
     # Build a plugin only if its fields are valid, so that no mistake is reported twice.
     if validator.valid("backend"):
         validator.plugin(partial(plugins.load, Backend, scenario.backend), root["backend"], root)
-    if validator.valid("system", "mode", "nodes", "config", "compose", "settings", "seed"):
+    if validator.valid("system", "mode", "nodes", "config", COMPOSE, "settings", "seed"):
         system = validator.plugin(partial(assembly.system, scenario), root["system"], root["settings"], root)
     if system is not None and scenario.config is not None:
         mode = system.contract().mode
@@ -185,7 +185,7 @@ def _read_fields(root: YamlNode, validator: Validator) -> Scenario:
     checkers = (validator.read(node, partial(_read_checker, validator)) for node in root["checkers"].elements)
     values["checkers"] = tuple(filter(None, checkers))
     validator.require(root, "name", "say in a few words what the scenario shows")
-    if "compose" in root.keys:
+    if COMPOSE in root.keys:
         values = _with_deployment(values, root, validator)
     elif "config" not in root.keys:
         validator.require(root, "mode", f"allowed: {', '.join(Mode)}")
@@ -217,9 +217,9 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
         **dict.fromkeys(("nodes", "proxies", "others"), names),
         "failover_timeout_s": fields.number(least=1, most=1800),
     }
-    compose = Compose(**{"files": (), **validator.table(root["compose"], readers)})
-    if not compose.files and validator.valid("compose"):
-        validator.reject(root["compose"]["files"], "missing; name the Compose file")
+    compose = Compose(**{"files": (), **validator.table(root[COMPOSE], readers)})
+    if not compose.files and validator.valid(COMPOSE):
+        validator.reject(root[COMPOSE]["files"], "missing; name the Compose file")
     implied = {"system": COMPOSE, "backend": COMPOSE, "mode": Mode.ASYNC, "ip": 4, "config": None}
     for name in implied.keys() & root.keys:
         if root[name].value != implied[name]:
@@ -230,7 +230,7 @@ def _with_deployment(values: Mapping[str, Any], root: YamlNode, validator: Valid
         "recovery_s": max(60.0, compose.failover_timeout_s),
         "operation_timeout_s": 3.0,
     }
-    return {**defaults, **values, **implied, "compose": compose, "nodes": len(compose.nodes) or 1}
+    return {**defaults, **values, **implied, COMPOSE: compose, "nodes": len(compose.nodes) or 1}
 
 
 def _read_config(system: str, validator: Validator, node: YamlNode) -> Configuration:

@@ -16,7 +16,6 @@ import click
 
 from harness import plugins
 from harness.api.backend import Backend
-from harness.api.compose import COMPOSE
 from harness.api.machine import Check
 from harness.api.system import System
 from harness.batch.availability import trial_directory
@@ -85,8 +84,8 @@ def _systems() -> Iterator[Check]:
                 plugins.load(System, name)
         except AckedError as error:
             parts.insert(0, Check(name, False, str(error)))
-        if name == COMPOSE:
-            parts += (each for each in plugins.make(Backend, COMPOSE).probe_host(Path()) if not each.ok)
+        if name in plugins.installed("acked.backends"):  # such a system needs the backend of its name
+            parts += (each for each in plugins.make(Backend, name).probe_host(Path()) if not each.ok)
         lacking = [part for part in parts if not part.ok]
         yield Check(name, not lacking, "; ".join(part.detail for part in lacking or parts) or "installed")
 

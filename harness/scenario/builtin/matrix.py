@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from harness import plugins
 from harness.api.backend import Backend
-from harness.api.compose import COMPOSE
 from harness.api.contract import Failover, Mode
 from harness.api.planning import KnownBadConfiguration, Variant
 from harness.api.replica_group import ReplicaGroup
@@ -178,7 +177,7 @@ def fit_to_backends(plan: Plan, *, configured: bool) -> tuple[Plan, Sequence[str
         plan = replace(
             plan, operation_timeout_s=timeout_s, time_limit_s=max(plan.time_limit_s, 4 * timeout_s)
         )
-    if COMPOSE in plan.backends:  # Acked describes the containers instead
+    if any(map(assembly.runs_deployments, plan.backends)):  # Acked describes the containers instead
         return plan, ()
     chosen = {"modes": plan.modes, "scenarios": plan.fault_scenarios, "faults": plan.faults}
     outline = [f"  {what}: {', '.join(names)}" for what, names in chosen.items() if names]

@@ -25,7 +25,6 @@ from harness.api.compose import COMPOSE, Compose
 from harness.api.machine import CLIENTS, Check, require
 from harness.api.planning import DefaultMatrix
 from harness.errors import MissingError, NodeError, UsageError
-from harness.history.record.run_directory import LOGS
 from harness.masking import Mask
 from harness.tasks import cancel_and_wait
 from nodes.agent.linux import kernel
@@ -276,7 +275,7 @@ class ComposeCluster(AddressSwitch):
 
 
 def _log_path(container: Container) -> str:
-    return f"{LOGS}/{container.name}/container.log"
+    return f"logs/{container.name}/container.log"
 
 
 def _requirements() -> Iterator[Check]:

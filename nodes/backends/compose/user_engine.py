@@ -42,6 +42,9 @@ def find_compose() -> str:
 
 def read_config(program: str, deployment: Compose) -> Document:
     """Return the merged Compose files with their variables substituted. Raises UsageError."""
+    for file in (*deployment.files, *deployment.images):
+        if not Path(file).is_file():
+            raise UsageError(f"{file}: no such file")
     done = _call(*_command(program, deployment), "config", "--format=json")
     if done.returncode != 0:
         raise UsageError(f"{deployment.files[0]}: {Mask().broken_line(last_line(done.stderr))}")

@@ -17,11 +17,19 @@ from functools import partial
 from msgspec.structs import replace
 
 from harness import api
-from harness.api import Mode, NodeError, NodeStatus, OperationFailed, Reply, Role, UsageError, together
-from harness.api.compose import Compose
+from harness.api import (
+    Compose,
+    DeployedSystem,
+    Mode,
+    NodeError,
+    NodeStatus,
+    OperationFailed,
+    Reply,
+    Role,
+    UsageError,
+    together,
+)
 from harness.api.servers import asking, until
-from harness.api.system import DeployedSystem
-from harness.tasks import cancel_and_wait
 from nodes.backends.compose.backend import ComposeCluster
 from nodes.systems.compose.discovery import Deployment, closing
 from nodes.systems.compose.protocols import ERRORS, Connection, ServerState
@@ -217,7 +225,7 @@ class ComposeSystem(DeployedSystem):
                 )
 
     async def disconnect(self) -> None:
-        failure = await cancel_and_wait(self._follower) if self._follower else None
+        failure = await api.cancel_and_wait(self._follower) if self._follower else None
         await together(
             each.close() for pool in (*self._direct.values(), *self._idle.values()) for each in pool
         )

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.api.generator import BLOCKED, Context, Source, Step, rate, time_limit
+from harness.api.generator import BLOCKED, Context, Source, Step, rate
 from harness.api.observer import Observer
 from harness.errors import DirectoryError, OperationFailed, UsageError
 from harness.history.history import Invocation, Operation, Outcome, Reply
@@ -265,11 +265,19 @@ def test_stop_wakes_waiting_workers(path: Path) -> None:
 
 
 def test_calls_under_way_at_the_end_time_out(path: Path) -> None:
+    calling = asyncio.Semaphore(0)
+
     async def behaviour(client: Client, *args: Any) -> Reply:
+        calling.release()
         await asyncio.Event().wait()
         return Reply()
 
-    done = drive(time_limit(always_call, 10_000_000), ClientFactory(behaviour), path, timeout_s=0.1)
+    async def stop_during_both_calls(runner: ClientRunner) -> None:
+        for _ in range(2):
+            await calling.acquire()
+        runner.stop()
+
+    done = drive(always_call, ClientFactory(behaviour), path, timeout_s=0.1, steer=stop_during_both_calls)
     assert [(op.outcome.value, op.error) for op in done] == [("info", "timeout")] * 2
 
 

@@ -210,7 +210,7 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: async\nnoeds: 3\n",
         [
             "s.yaml:3:1: noeds: unknown field; did you mean 'nodes'? allowed: name, description, system, mode, "
-            "nodes, backend, ip, disk_mb, config, settings, guarantee, workload, time_limit_s, "
+            "nodes, backend, ip, disk_mb, config, compose, settings, guarantee, workload, time_limit_s, "
             "operation_timeout_s, "
             "keep_clients, "
             "ready_s, recovery_s, log_limit_mb, seed, faults, final_power_cut, "
@@ -441,8 +441,8 @@ WRONG: dict[str, tuple[str, list[str]]] = {
         "name: x\nmode: asinc\nnodes: 0\nbogus: 1\nfaults:\n  - {kil: {}, at_s: 1}\n",
         [
             "s.yaml:4:1: bogus: unknown field; allowed: name, description, system, mode, nodes, backend, ip, "
-            "disk_mb, config, settings, guarantee, workload, time_limit_s, operation_timeout_s, keep_clients, "
-            "ready_s, "
+            "disk_mb, config, compose, settings, guarantee, workload, time_limit_s, operation_timeout_s, "
+            "keep_clients, ready_s, "
             "recovery_s, log_limit_mb, seed, faults, final_power_cut, does_not_apply, generated, checkers, expect",
             f"s.yaml:2:7: mode: 'asinc' is not known; did you mean 'async'? allowed: {MODES}",
             "s.yaml:3:8: nodes: 0 is not allowed; allowed: a whole number from 1 to 99",

@@ -31,6 +31,7 @@ SPECIAL = {
     "the timeouts of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
     "transactions": "COUNTER IsolationLevel",
     "`--config`": "ConfigurableSystem Configuration ConfigLine Deployment Risk Copy Fix Procedure",
+    "`--compose`": "DeployedSystem Compose CLIENTS",
     "`report`": "NodeEvent Started Stored Applied Truncated Elected SteppedDown Waiting Degraded Restored Damaged",
     "`origin` and `inspect`": "ServerOrigin Inspection",
     "`fault_scenarios` and `known_bad_configurations`": "CustomFaultScenario InjectionSpec KnownBadConfiguration",

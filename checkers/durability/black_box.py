@@ -207,6 +207,7 @@ class BlackBoxLoss:
         """
         led = self.terms.at(self.successor, self.successor_ns + 2 * SAMPLE_NS)
         later = {each.node for each in self.terms.promotions if each.until_ns >= following.call_ns}
+        later |= {term.node for term in self.terms.terms if term.first_ns >= following.call_ns}
         if led and any(self.terms.outdated(node, led, following.call_ns) for node in later):
             return True
         promotions = [each for each in self.terms.promotions if each.from_ns <= self.successor_ns]
@@ -362,7 +363,9 @@ def classify_by_roles(loss: BlackBoxLoss) -> Classification:
     if not promotions and (rival := _rival_term(loss)):
         reason = f"{primary} accepted the write after {rival.node} had become primary of epoch {rival.epoch}"
         return forbidden(ViolationKind.STALE_PRIMARY, reason)
-    if takeover := _takeover(loss, primary):
+    # If the reply names no node, it may also have come from the node that was the primary when the call began.
+    former = None if loss.node else loss.terms.at(None, loss.call_ns)
+    if takeover := _takeover(loss, primary) or (former and _takeover(loss, former.node)):
         return permitted(Permit.FAILOVER_SUFFIX, takeover)
     if unproved_cause := next(map(str, promotions), None) or _unseen_takeover(loss):
         return unproved(unproved_cause)

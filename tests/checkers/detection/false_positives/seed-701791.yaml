@@ -1,0 +1,72 @@
+name: seed-701791
+system: reference
+mode: async
+nodes: 3
+backend: sim
+ip: 4
+settings:
+  segment_kb: 16
+  snapshot_kb: 16
+  retain_kb: 0
+  backlog_kb: 8
+  sessions: 40
+  apply_delay_ms: 20
+  lease_ms: 1400
+  election_ms: 1500
+  bug: snapshot-replaces-a-longer-log
+workload:
+  name: mixed
+  clients: 20
+  rate: 40.0
+  reads: 0.4
+  replica_reads: 0.25
+  bounded: 0.5
+  max_lag_ms: 250
+time_limit_s: 6.0
+operation_timeout_s: 1.0
+ready_s: 60.0
+recovery_s: 20.0
+log_limit_mb: 64
+seed: 701791
+faults:
+- partition:
+    shape: isolated
+  target: primary
+  at_s: 0.264
+  for_s: 0.005
+  until: new-primary
+  wait_s: 4.35
+- partition:
+    shape: isolated
+  target: primary
+  at_s: 0.274
+  for_s: 0.5
+  when: caught-up
+  until: new-primary
+  wait_s: 4.35
+- partition:
+    shape: isolated
+  target: primary
+  at_s: 0.779
+  for_s: 0.5
+  when: acknowledged
+  until: new-primary
+  wait_s: 4.35
+- partition:
+    shape: isolated
+  target: replica
+  at_s: 1.283
+  for_s: 1.7
+- kill: {}
+  target: primary
+  at_s: 2.783
+  for_s: 1.5
+- promote:
+    force: true
+  target: n2
+  at_s: 3.033
+- flush-stall: {}
+  target: replicas
+  at_s: 3.331
+  for_s: 0.3
+generated: true

@@ -12,7 +12,7 @@ LOCAL = FuzzTarget(backend="local", lacking=tuple(ELSEWHERE))
 
 
 def draw_scenarios(fuzz_target: FuzzTarget, seeds: int) -> list[Scenario]:
-    return [planned.scenario for planned in iter(new_search(fuzz_target, first=1, limit=seeds).next, None)]
+    return [planned.scenario for planned in new_search(fuzz_target, first=1, limit=seeds)]
 
 
 def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> None:

@@ -486,10 +486,10 @@ def test_a_table_keeps_names_and_verdicts_on_a_narrow_terminal(
         monkeypatch.setattr(Display, "width", width)
         batch_output.show_section(table, Display(stderr=False))
         shown[width] = capsys.readouterr().out
-        words = (run.name, "inconclusive", "1234", "234")
+        words = (run.name, "inconclusive", "1,234", " 234")
         assert all(word in shown[width] for word in words), shown[width]
         assert max(map(len, shown[width].splitlines())) <= width
-    assert all(word in shown[200] for word in ("1000 permitted, 234 forbidden", "11.50 s", "800 ms"))
+    assert all(word in shown[200] for word in ("1,000 permitted, 234 forbidden", "11.50 s", "800 ms"))
 
 
 def test_the_same_seed_gives_the_same_test_cases(

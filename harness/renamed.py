@@ -30,3 +30,15 @@ NAMES = {
     "violated": "failed",
 }
 """The renamed YAML fields and values, and the renamed values of command-line options."""
+
+REMOVED = {
+    "--every-crash": "`acked fuzz` without it",
+    "--merge": "one nightly plan for each host",
+    "--shard": "one nightly plan for each host",
+    "calibrate": "`acked run NAME` for a known issue",
+    "prune": "--max-size, or `keep` in a nightly plan",
+    "report": "`acked check`",
+    "selftest": "`make test-planted-bugs`",
+    "site": "the index.html that `acked nightly` writes",
+}
+"""The removed options and commands, and what to use instead."""

@@ -58,7 +58,7 @@ _PEEK_HINT = (
 
 
 class DirtyReads(Checker):
-    """Checks that no read showed a value that was lost later, unless the contract permits that."""
+    """Checks that no read showed a value that was lost later, unless the mode permits that."""
 
     name = "dirty-read"
 

@@ -50,7 +50,7 @@ from harness.text import first_few, plural
 
 
 class Durability(Checker):
-    """Checks that no acknowledged write is lost unless the contract permits it."""
+    """Checks that no acknowledged write is lost unless the mode permits it."""
 
     name = "durability"
 

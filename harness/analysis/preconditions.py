@@ -21,7 +21,7 @@ from harness.history.record.run_state import RunState
 from harness.scenario.scenario import FaultStep
 from harness.text import plural
 
-NAME = "soundness"
+NAME = "preconditions"
 
 _START_NS = 10 * 10**9
 """A server crashed at start-up if it exited within this time after a heal had started it."""

@@ -39,6 +39,8 @@ class _LazyGroup(click.Group):
     """Imports a command only when it is invoked, so that `acked --help` is fast."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in renamed.REMOVED:
+            ctx.fail(_describe_removal(cmd_name))
         if cmd_name not in self.commands:
             return None
         module = importlib.import_module(f"harness.cli.commands.{cmd_name}")
@@ -131,12 +133,20 @@ def _name_replacement(error: click.ClickException) -> str | None:
         new = renamed.OPTIONS.get(error.option_name)
         if any(new in each.opts for each in error.ctx.command.params):
             return f"The option {error.option_name} was renamed to {new} in release 0.4."
+        if error.option_name in renamed.REMOVED:
+            return _describe_removal(error.option_name)
+        if error.ctx.info_name == "run" and error.option_name in ("--mode", "--nodes"):
+            return f"This command has no option {error.option_name}. Use --set {error.option_name[2:]}=VALUE."
     if isinstance(error, click.BadParameter) and error.param and isinstance(error.param.type, click.Choice):
         for old, new in renamed.NAMES.items():
             replacements = [each for each in error.param.type.choices if each in (new, f"{new}s")]
             if replacements and error.message.startswith(f"{old!r} "):
                 return f"The value {old} was renamed to {replacements[0]} in release 0.4."
     return None
+
+
+def _describe_removal(name: str) -> str:
+    return f"`{name}` was removed in release 0.4. Use {renamed.REMOVED[name]}."
 
 
 def _masked(args: Sequence[str], message: str) -> str:

@@ -16,6 +16,8 @@ from harness.verdict import FailOn
 class Finite(click.FloatRange):
     """A range of numbers that excludes NaN and infinity."""
 
+    name = "number"
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Return the number, or fail with a usage message."""
         number = super().convert(value, param, ctx)

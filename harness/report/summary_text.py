@@ -88,7 +88,7 @@ def finding(result: RunResult) -> Iterator[str]:
             time = "" if step.at_ns is None else f"{step.at_ns / 1e9:6.3f} s  "
             yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
         if cause.consequences:
-            yield f"  With the same cause: {'; '.join(cause.consequences)}."
+            yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
     for each in (each for check in result.checks for each in check.findings if each.verdict is Verdict.ERROR):
         yield from (f"    {line}" for line in each.lines)
 

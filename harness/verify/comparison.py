@@ -108,7 +108,7 @@ class _ModeRuns(Struct, frozen=True):
                 result.lost or (result.lost == 0 and result.verdict is Verdict.PASSED)
             ):
                 return test_case.name, result
-        raise _Unmeasured(f"{name} gave no result")
+        raise _Unmeasured(f"{name} was not run, or did not pass")
 
     def stretch(self, step: FaultStep) -> tuple[str, InjectionStatistics]:
         """Return the name of the latency test case, and the statistics of its writes during one fault step."""

@@ -24,7 +24,7 @@ def command(*, path: Path, target: str, out: Path | None, as_json: bool) -> int:
     source = run.directory / run_directory.HISTORY_FILE
     file = out or source.with_suffix(f".{target}")
     if not run.has_history:
-        raise UsageError(f"{path}: there is no {source.name}; name the directory of a run that has started")
+        raise UsageError(f"{path}: there is no {source.name}; name a single run, such as one in test_cases/")
     if file.exists() and file.samefile(source):
         raise UsageError(f"{file}: is the history itself; name another file with --out")
     if file.exists() and run.directory in file.resolve().parents:

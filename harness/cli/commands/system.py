@@ -1,4 +1,4 @@
-"""Create or check an adapter, install a server, or query Acked's own database."""
+"""Create or check an adapter, install a server, or query the reference store."""
 
 import asyncio
 import contextlib
@@ -69,7 +69,7 @@ def install(*, system: str, version: str, third_party: bool, sha256: str | None)
 @command.command(context_settings={"ignore_unknown_options": True}, add_help_option=False)
 @click.argument("args", nargs=-1, type=click.UNPROCESSED)
 def client(*, args: tuple[str, ...]) -> int:
-    """Send a put, get or status request to Acked's own database (the system `reference`)."""
+    """Send a put, get or status request to the reference store."""
     return int(plugins.import_builtin("client")(args))
 
 

@@ -1,6 +1,6 @@
 """Test each replication mode in each built-in fault scenario, and report lost acknowledged writes.
 
-A test case is one scenario in one mode. If you give SCENARIO files, Acked runs those instead. Repeat --backend to
+A test case is one scenario in one mode. If you give scenario files, Acked runs those instead. Repeat --backend to
 compare several backends side by side. The default backend is local, or ssh if you specify hosts. Unless you
 select scenarios or faults, Acked also tests each mode of the reference store in the protocol simulator.
 """
@@ -18,9 +18,10 @@ from harness.batch.protocol import WithProtocol
 from harness.cli import batch_options, batches, options, steps
 from harness.cli.batch_options import BatchOptions
 from harness.cli.batches import SuiteDefaults
-from harness.errors import PluginError
+from harness.errors import PluginError, UsageError
 from harness.scenario import scenario, scenario_file
 from harness.scenario.builtin import matrix
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.matrix import Plan
 from harness.scenario.builtin.probe import PROBE
 from harness.verify.verification import Verification
@@ -29,7 +30,7 @@ _DURATION = options.Finite(min=1)
 
 
 @click.command(help=__doc__)
-@click.argument("scenarios", nargs=-1, metavar="[SCENARIO]...", type=options.FILE)
+@click.argument("scenarios", nargs=-1, metavar="[FILE]...", type=options.FILE)
 @options.modes
 @click.option(
     "--probe",
@@ -84,6 +85,9 @@ def command(
 ) -> int:
     matrix.refuse_changes(batch.changes)
     matrix.refuse_unknown("mode", modes, tuple(Mode))
+    for path in scenarios:
+        if str(path) in FAULT_SCENARIOS and not path.exists():
+            raise UsageError(f"{path} is a built-in scenario, not a file. Use --scenario {path}.")
     asked = Plan(
         system=batch.system or scenario.DEFAULT_SYSTEM,
         faults=tuple(dict.fromkeys(faults)),

@@ -35,7 +35,7 @@ class TestCaseState(enum.StrEnum):
     FLAKY = "flaky"
     PASSING = "passing"
     WAITING = "waiting"
-    INAPPLICABLE = "does not apply"
+    INAPPLICABLE = "not applicable"
 
     @classmethod
     def of(cls, verdict: Verdict) -> "TestCaseState":

@@ -134,7 +134,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     def outcome(self) -> str:
         """The outcome as it is shown in tables."""
         if self.skipped:
-            return "skipped" if self.applies else "does not apply"
+            return "skipped" if self.applies else "not applicable"
         return f"{self.verdict}, flaky" if self.flaky else self.verdict
 
 

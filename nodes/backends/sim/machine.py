@@ -50,7 +50,7 @@ class SimulatedMachine(SimulatedDiskFaults):
         timeout_s: float = 30.0,
         env: Mapping[str, str] | None = None,
     ) -> CommandResult:
-        raise NodeError(f"{self.name} is simulated: it cannot run {argv[0]}")
+        raise NodeError(f"{self.name} is simulated, so it cannot run {argv[0]}. Use --backend local.")
 
     async def put(self, local: Path, remote: str) -> None:
         self.disk.write_file(Path(remote), local.read_bytes())  # noqa: ASYNC240 - virtual time does not pass

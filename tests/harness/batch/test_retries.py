@@ -130,7 +130,7 @@ def test_cpu_starvation_explains_only_errors_at_the_same_time(
     )
     (tmp_path / starvation.FILE).write_bytes(msgspec.json.encode(starved) + b'\n{"from')
     (tmp_path / STATE_FILE).write_bytes(msgspec.json.encode(course))
-    check = CheckResult(checker="soundness", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
+    check = CheckResult(checker="preconditions", verdict=Verdict.INCONCLUSIVE, summary="promote went wrong")
     result = RunResult(name="x", verdict=Verdict.INCONCLUSIVE, mode="async", seed=1, injections=injections)
     result = run_analysis.with_checks(result, [check])
     (tmp_path / "results.json").write_bytes(msgspec.json.encode(result))

@@ -144,7 +144,7 @@ def test_a_violation_that_missed_the_journal_is_recovered_on_resume(tmp_path: Pa
 
 
 def test_inconclusive_seeds_of_one_check_are_listed_by_their_reasons(tmp_path: Path) -> None:
-    cause = RootCause(verdict=Verdict.INCONCLUSIVE, checker="soundness", key="soundness", title="")
+    cause = RootCause(verdict=Verdict.INCONCLUSIVE, checker="preconditions", key="preconditions", title="")
     reasons = {1: "n1 stayed down", 2: "no fault acted", 3: "n3 stayed down"}
     maker = RuledRuns(
         lambda run: {**INCONCLUSIVE, "causes": (cause,), "headline": reasons[run.scenario.seed]}

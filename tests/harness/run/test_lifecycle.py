@@ -58,7 +58,7 @@ def test_a_passing_run_goes_through_all_phases_and_saves_its_result(tmp_path: Pa
     assert result.verdict is Verdict.PASSED, fake.found(result)
     assert result.acknowledged > 10
     assert (result.lost, result.error, result.skipped, result.interrupted) == (0, None, None, False)
-    assert [check.checker for check in result.checks] == ["soundness", "survival"]
+    assert [check.checker for check in result.checks] == ["preconditions", "survival"]
     assert result.latency.p50 is not None
     assert result.latency.p50 > 0
     (injection,) = result.injections
@@ -315,7 +315,7 @@ def test_a_scenario_may_expect_that_the_system_does_not_recover(tmp_path: Path) 
     fake = FakeRun(tmp_path, recovery_s=0.2, expect={"recovered": False})
     fake.observer = PhaseHook("recover", lambda: setattr(fake.system, "primary_rules", False))
     verdicts = {check.checker: check.verdict for check in fake.execute().checks}
-    assert (verdicts["soundness"], verdicts["expectations"]) == (Verdict.PASSED, Verdict.PASSED)
+    assert (verdicts["preconditions"], verdicts["expectations"]) == (Verdict.PASSED, Verdict.PASSED)
     went = run_state.read(tmp_path)
     assert went is not None
     assert went.recovered is False

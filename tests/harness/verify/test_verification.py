@@ -113,5 +113,5 @@ def test_a_scenario_that_does_not_apply_is_named_and_not_counted(
     void = entry("sync-primary-paused", Verdict.INCONCLUSIVE, skipped=why, applies=False)
     result = suite.conclude(batch(void, entry(f"sync-{other}")))
     assert result.verdict is verdict and headline in result.headline
-    assert f'<skipped message="does not apply: {why}"' in junit.of_batch(result).decode()
+    assert f'<skipped message="not applicable: {why}"' in junit.of_batch(result).decode()
     assert f"- sync-primary-paused: {why}" in markdown.of_batch(result).decode()

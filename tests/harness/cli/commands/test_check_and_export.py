@@ -236,5 +236,5 @@ def test_export_refuses_a_directory_without_a_history(acked):
     code, _, err = acked("export", ".")
     assert (code, err) == (
         64,
-        "acked: .: there is no history.jsonl; name the directory of a run that has started\n",
+        "acked: .: there is no history.jsonl; name a single run, such as one in test_cases/\n",
     )

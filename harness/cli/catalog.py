@@ -41,7 +41,10 @@ COMMON_STEP_FIELDS = (
     OptionField(
         "at_s", required=True, meaning="when to inject the fault, in seconds after the clients start"
     ),
-    OptionField("for_s", meaning="how long the fault lasts once Acked has confirmed it; by default, until the clients stop"),
+    OptionField(
+        "for_s",
+        meaning="how long the fault lasts once Acked has confirmed it; by default, until the clients stop",
+    ),
     OptionField(
         "when", meaning="a condition to wait for after at_s, before injecting", allowed=tuple(Condition)
     ),

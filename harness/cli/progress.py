@@ -94,7 +94,7 @@ class BatchProgress:
         run = conclusion.hide_known(entry, self.record.known)
         if (why := run.skipped or run.error) and run.verdict is not Verdict.FAILED:
             first = self._first_places.setdefault(why, place)
-            return f": {why}" if first == place else f": see {first}"
+            return f": {why.splitlines()[0]}" if first == place else f": see {first}"
         failovers = f", {plural(run.failovers, 'failover')}" if planned.scenario.nodes > 1 else ""
         statistics = f"{run.acknowledged:,} acknowledged, {summary_text.losses(run)}{failovers}"
         if run.fault:

@@ -44,8 +44,11 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
     yield from finding(result)
     if (server := result.server) and not short:
         yield f"  server: SHA-256 {server.sha256[:12]}, from {server.source}"
-    if result.error and result.error != result.headline:
-        yield f"  error: {result.error}"
+    if result.error:
+        first, *details = result.error.strip().split("\n")
+        if first != result.headline:
+            yield f"  error: {first}"
+        yield from (f"  {line}" for line in details)
     if result.interrupted and result.checks:
         yield "  interrupted: the verdict covers only the recorded part"
     if checked:

@@ -43,7 +43,6 @@ _COUNTED_AS = {
     TestCaseState.KNOWN: "had only known findings",
     TestCaseState.FLAKY: "passed on retry",
     TestCaseState.WAITING: "deferred",
-    TestCaseState.INAPPLICABLE: NOT_APPLICABLE,
 }
 
 

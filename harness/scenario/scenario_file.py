@@ -238,7 +238,9 @@ def _read_config(system: str, validator: Validator, node: YamlNode) -> Configura
     try:
         maker = plugins.load(System, system)
         if not issubclass(maker, ConfigurableSystem):
-            raise InvalidValue(f"{system} reads no configuration file; choose a system such as --system postgresql")
+            raise InvalidValue(
+                f"{system} reads no configuration file; choose a system such as --system postgresql"
+            )
         if isinstance(node.value, dict):
             return msgspec.convert(node.plain(), Configuration)
         return maker.read_config(

@@ -9,10 +9,12 @@ from msgspec.structs import replace
 from harness.api.checker import CheckResult
 from harness.api.contract import Mode
 from harness.api.injection import Effect, Injection
+from harness.batch.simulation import unchecked_result
 from harness.history.record.batch_result import BatchResult
 from harness.history.record.result import FaultTally, Outage
 from harness.report import batch_report, batch_text, summary_text
 from harness.scenario.builtin.matrix import Plan
+from harness.scenario.scenario import Scenario
 from harness.verdict import Verdict
 from harness.verify.verification import Verification
 from tests.support.fakes.batch import batch, entry
@@ -187,3 +189,13 @@ def test_the_matrix_has_a_row_for_each_scenario_and_single_fault() -> None:
     assert re.findall('scope="row"[^>]*>([^<]+)', table) == [*PLAN.fault_scenarios, "kill (all)"]
     assert re.findall('scope="col">([^<]+)', table) == ["Writes lost", "async"]
     assert ">The primary is killed, and restarts<" in table
+
+
+def test_each_line_of_an_error_is_printed_once() -> None:
+    error = "the deployment did not start\n  db (exited with status 1)"
+    result = replace(
+        unchecked_result(Scenario(name="a", mode=Mode.ASYNC)), verdict=Verdict.ERROR, error=error
+    )
+    lines = list(summary_text.lines(result))
+    assert sum("did not start" in line for line in lines) == 1
+    assert "    db (exited with status 1)" in lines

@@ -39,6 +39,7 @@ from nodes.backends.compose.network import AddressSwitch
 from nodes.backends.local import namespaces
 from nodes.backends.local.fuse_disk import FuseDisk, why_no_fuse
 from nodes.backends.local.network import PROBE_PORT
+from nodes.backends.process_output import find_exit_reason
 
 _LOG_LINES = 4
 """How many lines of each container's log an error message quotes."""
@@ -178,15 +179,16 @@ class ComposeCluster(AddressSwitch):
         raise UsageError(f'{file} has no service "{host}". Its services are {", ".join(self.containers)}.')
 
     async def explain(self, problem: str) -> NodeError:
-        """Return an error that adds the state and the last log lines of the containers to `problem`."""
+        """Return an error that adds each container's state, last error and last log lines to `problem`."""
         lines = []
         states = await together(each.state() for each in self.containers.values())
         for each, state in zip(self.containers.values(), states, strict=True):
-            log = self._inputs.mask.text(await each.log(f"--tail={_LOG_LINES}"))
-            lines += [
-                f"  {each.name} ({state})",
-                *(f"    {line[:200]}" for line in log.splitlines() if line.strip()),
-            ]
+            text = self._inputs.mask.text(await each.log("--tail=100"))
+            log = [line for line in text.splitlines() if line.strip()]
+            quoted = log[-_LOG_LINES:]
+            if (reason := find_exit_reason(log)) and reason not in quoted:
+                quoted = [reason, "...", *quoted]
+            lines += [f"  {each.name} ({state})", *(f"    {line[:200]}" for line in quoted)]
         return NodeError("\n".join((self._inputs.mask.text(problem), *lines)))
 
     async def reach(self, source: str, target: str, *, timeout_s: float = 0.5) -> bool:

@@ -24,6 +24,7 @@ CONNECT_S = 1.0
 SETTLE_S = 45.0
 """How long to wait for an account that may not exist yet, and for a container that may still become a node."""
 
+_CLONE_PROGRAMS = ("pg_basebackup", "mariabackup", "mariadb-backup", "xtrabackup", "mbstream", "xbstream")
 _POLL_S = 0.5
 _MARKER = "acked-marker"
 
@@ -60,11 +61,13 @@ class Deployment:
         except NodeError as error:
             raise await self._cluster.explain(f"the deployment did not start: {error}") from None
 
-    async def discover(self) -> tuple[Compose, Sequence[str]]:
-        """Return the options with the role of each container, and lines for the user. Call `start` first."""
-        containers, deadline_s = self._cluster.containers, time.monotonic() + SETTLE_S
-        while await self._look_for_nodes() and time.monotonic() < deadline_s:  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_S)
+    async def discover(self, clone_s: float) -> tuple[Compose, Sequence[str]]:
+        """Return the options with the role of each container, and lines for the user. Call `start` first.
+
+        A replica may take `clone_s` to copy the data. Raises NodeError if the roles remain unclear.
+        """
+        containers = self._cluster.containers
+        await self._wait_for_replicas(clone_s)
         connection, state = await self._retry_connect()
         await connection.close()
         nodes = [name for name in containers if name in self.ports]
@@ -214,6 +217,21 @@ class Deployment:
             while each.address and each.service.host not in hosts and await each.state() != "finished":
                 self._waiting_for = f"the container {each.name} did not finish"
                 await asyncio.sleep(_POLL_S)
+
+    async def _wait_for_replicas(self, clone_s: float) -> None:
+        """Wait for further nodes. By default, pg_basebackup waits for a checkpoint that outlasts `SETTLE_S`."""
+        started_s = active_s = time.monotonic()
+        while await self._look_for_nodes() and time.monotonic() < active_s + SETTLE_S:
+            for name in () if self._named else self._cluster.containers.keys() - self.ports.keys():
+                pids = await self._cluster.containers[name].processes()
+                if any(program_of(pid)[0] in _CLONE_PROGRAMS for pid in pids):
+                    active_s = time.monotonic()
+                if active_s > started_s + clone_s:
+                    raise await self._cluster.explain(
+                        f"{name} was still copying data after {clone_s:g} s (--set ready_s=N). "
+                        "If it is not a replica, name the nodes with --db-node."
+                    )
+            await asyncio.sleep(_POLL_S)
 
     async def _look_for_nodes(self) -> bool:
         """Look for the marker, and return whether another container may still become a node or finish."""

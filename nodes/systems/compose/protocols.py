@@ -156,7 +156,10 @@ class _MySQLConnection(mysql.GaleraClient):
         )
 
     async def describe(self) -> ServerState:
-        return ServerState(**(await self.execute(self._query))[0])
+        state = ServerState(**(await self.execute(self._query))[0])
+        # A Galera node without a quorum refuses writes, although it is not read-only.
+        galera = await self.execute("SHOW STATUS LIKE 'wsrep_cluster_status'")
+        return state._replace(writable=False) if galera and galera[0]["Value"] == "non-Primary" else state
 
     async def create_table(self) -> None:
         await self.execute(mysql.CREATE_TABLE.format(table=f"IF NOT EXISTS {self._table}"))

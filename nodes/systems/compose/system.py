@@ -161,7 +161,7 @@ class ComposeSystem(DeployedSystem):
         await self.deployment.start(self.config.ready_s)
 
     async def discover(self) -> tuple[Compose, Sequence[str]]:
-        return await self.deployment.discover()
+        return await self.deployment.discover(self.config.ready_s)
 
     async def lags(self, primary: str) -> bool:
         keys = list(self.keys)

@@ -144,10 +144,10 @@ def test_data_that_cannot_lose_power_is_inconclusive(program):
         ),
         ({}, f"{URL}x", 64, 'no service "dbx". Its services are db'),
         (
-            {"command": "ls /absent", "restart": "no"},
+            {"command": "sh -c 'echo FATAL: no disk; seq 9; exit 2'", "restart": "no"},
             URL,
             3,
-            "db (exited with status 2) acked: ls: cannot access",
+            "db (exited with status 2) acked: FATAL: no disk acked: ... acked: 6",
         ),
         pytest.param({}, f"{URL}:1", 3, "not ready after 90 s", marks=pytest.mark.long),
         pytest.param({}, "redis://:mistaken@db", 3, "user name or password is wrong", marks=pytest.mark.long),
@@ -267,3 +267,17 @@ def test_a_second_server_without_the_data_needs_the_users_confirmation():
     write_compose(db=redis(), cache=redis())
     assert "If it is not a replica, add --db-node db." in verify("compose.yaml", URL, code=3)
     verify("compose.yaml", URL, "--db-node=db", "--scenario=primary-restarts", code=0)
+
+
+@pytest.mark.long
+def test_a_replica_that_takes_a_minute_to_clone_is_a_node():
+    def postgres(prepare):
+        script = f"export PGDATA=/tmp/data; {prepare}; exec postgres -h '*' -k /tmp"
+        return {"image": "acked-example", "user": "postgres", "command": ["sh", "-c", script]}
+
+    write_compose(
+        db=postgres("initdb --no-sync; echo host all,replication all all trust >>/tmp/data/pg_hba.conf"),
+        copy=postgres("until pg_basebackup -h db -D /tmp/data -R -c fast --max-rate=350k; do sleep 1; done"),
+    )
+    output = verify("compose.yaml", "postgresql://postgres@db/postgres", "--scenario=switchover", code=2)
+    assert "PostgreSQL nodes: copy, db (primary)" in output

@@ -88,3 +88,14 @@ def test_writes_that_another_writable_node_has_not_replicated_yet_are_not_lost()
     lines = Path("runs/latest/test_cases/primary-restarts/history.jsonl").read_text().splitlines()
     writes = [each for each in map(json.loads, lines) if each.get("outcome") == "ok" and "value" not in each]
     assert {each.get("node") for each in writes} == {"m1", "m2"}
+
+
+@pytest.mark.long
+def test_clients_leave_a_galera_node_that_has_lost_its_quorum():
+    verify(
+        HERE / "galera/compose.yaml",
+        "mariadb://app:secret@g1,g2,g3/app",
+        "--scenario=primary-isolated",
+        code=0,
+    )
+    assert any("stepped down" in each["text"] for each in result_of("primary-isolated")["preconditions"])

@@ -4,6 +4,7 @@ A backend provides the machines for a run, for example as local processes or ove
 `Machine` and `Cluster`. Each optional capability is a separate protocol, which callers test with `isinstance`.
 """
 
+import re
 import signal
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -316,10 +317,15 @@ class HasSimulatedTime(Protocol):
 
 
 def describe_unexpected_exits(unexpected_exits: Iterable[UnexpectedExit]) -> tuple[str, ...]:
-    """Return one line for each unexpected exit, with its time."""
+    """Return a line for each unexpected exit. Exits that differ only in numbers, such as times, share a line."""
+    groups: dict[object, list[UnexpectedExit]] = {}
+    for each in unexpected_exits:
+        key = each.node, each.process, each.status, re.sub(r"\d+", "", each.last_line)
+        groups.setdefault(key, []).append(each)
     return tuple(
-        f"at {unexpected_exit.at_ns / 1e9:.3f} s {unexpected_exit.description}"
-        for unexpected_exit in unexpected_exits
+        f"at {first.at_ns / 1e9:.3f} s {first.description}"
+        + f"; this happened {len(later) + 1} times" * bool(later)
+        for first, *later in groups.values()
     )
 
 

@@ -172,3 +172,12 @@ def test_a_crash_that_prevents_the_final_reads_is_the_headline(tmp_path: Path) -
     assert done.returncode == 2 and result["headline"].startswith("1 of 3 servers crashed")
     assert f"and {result['acknowledged']:,} acknowledged write" in result["headline"]
     assert "cannot be read: server on n1 exited with status 2: fatal error: fault" in result["headline"]
+
+
+def test_a_crash_loop_is_described_in_one_line() -> None:
+    exits = [
+        replace(UNEXPECTED_EXIT, last_line=line) for line in ("0:09 stop", "0:10 stop", "0:11 disk full")
+    ]
+    loop, other = describe_unexpected_exits(exits)
+    assert "0:09 stop" in loop and loop.endswith("; this happened 2 times")
+    assert other.endswith(exits[2].description)

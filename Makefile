@@ -59,7 +59,7 @@ test-system: install-test-system ## Run the tests that need database servers or 
 	$(RUN) harness system install mysql 8.4.2
 	$(RUN) $(PYTEST) --target test-system $(PYTEST_ARGS)
 
-test-long: install-test-system ## Run the long tests, and the randomized tests with more examples
+test-long: install-test-system ## Run the long tests, and more random examples
 	@.ci/host test-system
 	@.ci/host compose
 	@.ci/host databases

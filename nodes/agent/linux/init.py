@@ -16,11 +16,12 @@ those of the machine's PID namespace. The machine shuts down when the socket clo
 import json
 import os
 import select
+import shutil
 import signal
 import socket
+import subprocess
 import sys
 from contextlib import suppress
-from functools import partial
 
 SYSTEM = 0
 """The value of `to` that addresses all processes of the system under test, and spares Acked's commands."""
@@ -95,22 +96,24 @@ class Init:
     def _spawn(
         self, identity: int, argv: list[str], env: dict[str, str], supervised: bool, fds: list[int]
     ) -> None:
-        spawn = partial(os.posix_spawnp, setsid=True) if supervised else partial(os.posix_spawnp, setpgroup=0)
         try:
-            pid = spawn(
-                argv[0],
+            # In conda-forge's builds of Python, os.posix_spawn cannot start a new session.
+            child = subprocess.Popen(
                 argv,
-                env,
-                file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
-                setsigmask=[],
-                # Reset the signals that this process may be ignoring, or the child would ignore them too.
-                setsigdef=[signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT],
+                executable=shutil.which(argv[0]),
+                env=env,
+                stdin=fds[0],
+                stdout=fds[1],
+                stderr=fds[2],
+                start_new_session=supervised,
+                process_group=None if supervised else 0,
             )
         except (OSError, ValueError) as error:
             self.send(id=identity, error=str(error))
             return
-        self._children[pid] = identity
-        self.send(id=identity, pid=pid)
+        child.returncode = 0  # this prevents Popen from collecting the exit status before `_reap` does
+        self._children[child.pid] = identity
+        self.send(id=identity, pid=child.pid)
 
     def _reap(self) -> None:
         with suppress(ChildProcessError):
@@ -144,6 +147,10 @@ def main(control_fd: int, hostname: str = "") -> None:
         socket.sethostname(hostname)
     os.chdir("/")
     os.umask(0o022)  # files that root creates must be readable by a server that runs as another user
+    # Children would inherit ignored and blocked signals. The default actions do not apply to PID 1 itself.
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     control = socket.socket(fileno=control_fd)
     control.set_inheritable(False)
     init = Init(control)

@@ -42,3 +42,13 @@ REMOVED = {
     "site": "the index.html that `acked nightly` writes",
 }
 """The removed options and commands, and what to use instead."""
+
+REMOVED_FAULTS = {
+    "cache-loss": "power-cut",
+    "disk-detached": "flush-error",
+    "kernel-panic": "power-cut",
+    "lost-flush": "lying-flush",
+    "lost-write": "lying-flush",
+    "misdirected-write": "bit-rot",
+}
+"""The removed faults, and the most similar fault that remains."""

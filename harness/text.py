@@ -65,6 +65,8 @@ def suggest(wrong: str, allowed: Iterable[str]) -> str:
     plain = {_plain(name): name for name in allowed}
     if (new := renamed.NAMES.get(wrong)) and _plain(new) in plain:
         return f"; it was renamed to '{new}' in release 0.4."
+    if (new := renamed.REMOVED_FAULTS.get(wrong)) in plain.values():
+        return f"; it was removed in release 0.4, and the most similar fault is '{new}'."
     word = _TIME_UNIT.sub("", _plain(wrong))
     synonyms = [name for name in plain if word in _SYNONYMS.get(name, ())]
     found = synonyms or difflib.get_close_matches(_plain(wrong), plain, n=1)

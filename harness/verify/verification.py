@@ -345,7 +345,7 @@ def _why_no_failover(runs: Sequence[VerifyRun], wanted: Sequence[VerifyRun]) -> 
         if fault_scenario.failover
     ]
     if tried := [run.name for run in runs if run.fault in losing]:
-        return f"no replica became the primary in {', '.join(tried)}"
+        return f"no active primary was permanently replaced in {', '.join(tried)}"
     if any(run.fault in losing and run.scenario.mode is runs[0].scenario.mode for run in wanted):
         return "no test case that removes the primary was checked"
     lacking = matrix.lacks(runs[0].scenario, MatrixColumn(losing[0]))

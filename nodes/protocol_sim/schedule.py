@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness.randomness import Draws
 from harness.text import suggest
 from nodes.protocol_sim.cluster import node_settings
+from nodes.reference.settings import NUMBERS, OPTION_TYPES
 from nodes.reference.triggers import TRIGGERS
 
 Milliseconds = Annotated[int, Meta(ge=0, le=600_000)]
@@ -118,8 +119,11 @@ def kept_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def check_names(schedule: Schedule) -> None:
-    """Raise ValueError if a fault has an unknown target, node or trigger."""
+def check_names(schedule: Schedule, given: Mapping[str, Any]) -> None:
+    """Raise ValueError for an unknown setting, target, node or trigger. The `given` settings are already valid."""
+    settings = (*NUMBERS, *OPTION_TYPES, "bug", "code", *given)
+    for name in sorted(set(schedule.settings).difference(settings)):
+        raise ValueError(f"the schedule has the unknown setting {name!r}{suggest(name, settings)}")
     nodes = [f"n{number}" for number in range(1, schedule.nodes + 1)]
     for fault in schedule.faults:
         # The triggers of system calls contain the names of files, so there is no list of them.

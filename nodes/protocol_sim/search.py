@@ -80,7 +80,7 @@ def _runs(request: ProtocolSearch) -> Iterable[Execution]:
     code, given = store_code(request.settings), {"mode": request.mode.value, **request.settings}
     if request.replay is not None:
         schedule = msgspec.convert(request.replay, Schedule)
-        check_names(schedule)
+        check_names(schedule, given)
         schedule = replace(schedule, settings={**schedule.settings, **kept_settings(given)})
         return [Execution(schedule, code, expect_no_loss=request.expect_no_loss)]
     if request.expect_no_loss:

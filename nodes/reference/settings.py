@@ -249,6 +249,10 @@ def parser() -> argparse.ArgumentParser:
     return options
 
 
+OPTION_TYPES = {"mode": Mode, "failover": Failover, "visibility": Visibility, "sync_set": tuple}
+"""The type of each option that is not in `NUMBERS`."""
+
+
 def settings_from(options: Mapping[str, Any]) -> NodeSettings:
     """Build the settings from parsed command-line options. Raises ValueError if the options conflict."""
     fields: dict[str, Any] = {}
@@ -256,8 +260,7 @@ def settings_from(options: Mapping[str, Any]) -> NodeSettings:
         if (value := options.get(name)) is not None:
             field, factor = _field_of(name)
             fields[field] = value * factor
-    kinds = {"mode": Mode, "failover": Failover, "visibility": Visibility, "sync_set": tuple}
-    for name, kind in kinds.items():
+    for name, kind in OPTION_TYPES.items():
         if value := options.get(name):
             fields[name] = kind(value)
     return NodeSettings(name=options["name"], members=tuple(options["member"]), **fields)

@@ -135,6 +135,14 @@ def test_a_replay_passes_only_if_its_faults_were_injected(
     assert saved()["verdict"] == verdict and message in " ".join(out.split())
 
 
+def test_a_replay_refuses_a_misspelled_setting(acked: Acked) -> None:
+    schedule = {"seed": 1, "nodes": 3, "settings": {"segmnt_kb": 4}, "interval_ms": 50, "end_ms": 900}
+    search = {"system": "reference", "mode": "quorum", "replay": schedule | {"faults": []}}
+    Path("x.schedule.json").write_text(json.dumps(search))
+    _, out = acked("run", "x.schedule.json")
+    assert saved()["verdict"] == "error" and "did you mean 'segment_kb'?" in " ".join(out.split())
+
+
 def test_expect_no_loss_applies_to_the_search_and_to_its_replay(acked: Acked) -> None:
     command = ("verify", "--backend=sim", "--mode=async", "--no-shrink")
     assert "Protocol simulation: passed" in acked(*command)[1]

@@ -399,7 +399,7 @@ def test_a_verification_reports_every_test_case(
     assert "[4/4] " in err
     assert "async × none: passed, 812 acknowledged, 0 lost, 0 failovers" in err
     assert (
-        "async: no failover was tested; no replica became the primary in async-primary-destroyed"
+        "async: no failover was tested; no active primary was permanently replaced in async-primary-destroyed"
         in " ".join(err.split())
     )
     assert result["failovers"] == 0 and list(result["without_failover"]) == ["async"]

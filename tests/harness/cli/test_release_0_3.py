@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import renamed
 from harness.cli import command_line
 
 pytest_plugins = ["pytester"]
@@ -52,6 +53,12 @@ def error_of(capsys: pytest.CaptureFixture[str], command: str) -> str:
 )
 def test_an_old_option_or_value_names_its_replacement(capsys, command: str, replacement: str) -> None:
     assert f"renamed to {replacement} in release 0.4" in error_of(capsys, command)
+
+
+@pytest.mark.parametrize("command", ["verify --backend sim --fault", "fuzz --fault", "list faults"])
+@pytest.mark.parametrize("old,new", renamed.REMOVED_FAULTS.items())
+def test_a_removed_fault_names_the_most_similar_one(capsys, command: str, old: str, new: str) -> None:
+    assert f"the most similar fault is '{new}'" in error_of(capsys, f"{command} {old}")
 
 
 def test_a_replacement_is_named_only_if_the_command_has_it(capsys) -> None:

@@ -43,7 +43,11 @@ NO_PROMOTION = "the system needs an operator to fail over, but has no `promote` 
             "none",
             "no fault caused a failover: add --scenario primary-destroyed",
         ),
-        (Promotable(Failover.MANUAL), "replica-lags", "no replica became the primary in async-replica-lags"),
+        (
+            Promotable(Failover.MANUAL),
+            "replica-lags",
+            "no active primary was permanently replaced in async-replica-lags",
+        ),
     ],
 )
 def test_expect_no_loss_does_not_pass_without_a_failover(

@@ -46,7 +46,7 @@ from nodes.systems.mysql.risks import flush_risks, procedure
 from nodes.systems.mysql.settings import BaseSettings
 from nodes.systems.mysql.system import MariaDBPrograms
 from nodes.systems.releases import ReleaseOptions
-from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache
+from nodes.systems.sql.account import DataDirectoryCache
 from nodes.systems.sql.system import SqlSystem, shared_password
 
 _PRESETS = {"wsrep_on": "1", "innodb_flush_log_at_trx_commit": "1", "innodb_lock_wait_timeout": "3"}
@@ -304,10 +304,18 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
             # The state file is missing, or has the all-zero UUID that marks an incomplete state transfer.
             self.position = -1
             return []
-        done = await self.machine.run(self.account.command(*command, "--wsrep-recover"), timeout_s=COMMAND_S)
-        found = re.search(
-            r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", done.stderr.decode(errors="replace")
-        )
+        # Crash recovery runs as a supervised process, because faults spare the commands of `Machine.run`.
+        lines: list[bytes] = []
+        argv = self.account.command("sh", "-c", 'exec "$@" 2>&1', "sh", *command, "--wsrep-recover")
+        process = await self.machine.start("recovery", argv, on_line=lambda _, line: lines.append(line))
+        try:
+            if self._marker.returncode is None:
+                await process.wait()
+        finally:
+            with contextlib.suppress(NodeError):  # the machine may be off
+                await process.stop(grace_s=0)
+        output = b"\n".join(lines).decode(errors="replace")
+        found = re.search(r"Recovered position: ([0-9a-f-]+:(-?[0-9]+)\S*)", output)
         self.position = int(found[2]) if found else None
         return [f"--wsrep-start-position={found[1]}"] if found else []
 

@@ -164,6 +164,19 @@ async def galera_answers_without_a_quorum(cluster, unexpected_exits):
         await until(needs_operator, "n1 to miss its quorum", deadline_s=120)
 
 
+async def galera_is_killed_during_recovery(cluster, unexpected_exits):
+    async with running(GaleraSystem, cluster, Mode.SEMI_SYNC_MEMORY) as system:
+        await call(system, "append", "key", 1)
+        await (n3 := cluster.machines["n3"]).kill()
+        await system.start(n3)
+        await until(lambda: n3.find_processes("--wsrep-recover", kill=False), "recovery", deadline_s=120)
+        await n3.kill()
+        await system.start(n3)
+        await until(
+            lambda: n3.find_processes("--wsrep-start-position", kill=False), "the server", deadline_s=120
+        )
+
+
 def test_a_failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary(tmp_path):
     on_cluster(
         failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary, tmp_path, timeout_s=400
@@ -182,3 +195,8 @@ def test_an_operator_restores_clones_and_promotes(steps, tmp_path):
 @pytest.mark.long
 def test_galera_reports_its_status_although_all_statements_wait_for_a_quorum(tmp_path):
     on_cluster(galera_answers_without_a_quorum, tmp_path, machines=2, ip=6, timeout_s=400)
+
+
+@pytest.mark.long
+def test_faults_affect_the_crash_recovery_of_galera(tmp_path):
+    on_cluster(galera_is_killed_during_recovery, tmp_path, timeout_s=400)

@@ -178,8 +178,8 @@ class Machine(Protocol):
         """Run a command to completion. Raises NodeError if the command cannot start or times out.
 
         The command is not part of the system under test: `alive` omits it, and faults that kill, stop or pause
-        processes spare it. A daemon that it leaves behind is part of the system. Cancelling the call
-        kills the command.
+        processes spare it. Cancelling the call kills the command. A process that outlives the command or starts a
+        new session is part of the system. Because `su -c` starts a session, change users with `setpriv` instead.
         """
 
     @abstractmethod

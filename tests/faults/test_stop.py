@@ -182,14 +182,43 @@ def test_a_command_does_not_pass_for_the_server(tmp_path: Path) -> None:
 
 async def has_daemons(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
-    await n1.run(["sh", "-c", "sleep 600 & setsid sleep 600 &"])
+    await n1.run(["bash", "-c", "sleep 600 & setsid sleep 600 & set -m; sleep 600 &"])
     await n1.pause()
-    assert await n1.stopped() and len(await n1.kill()) == 2
+    assert await n1.stopped() and len(await n1.kill()) == 3
     assert not n1.service.hardware.pids()
 
 
 def test_process_faults_affect_the_daemons_that_a_command_has_started(tmp_path: Path) -> None:
     on_cluster(has_daemons, tmp_path, machines=1)
+
+
+async def has_a_daemon_that_prints(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    await n1.run(["sh", "-c", "mkfifo ~/go; (cat ~/go && echo late >&2 && touch ~/survived) &"])
+    await n1.run(["sh", "-c", "echo late > ~/go"])
+    while await n1.alive():
+        await asyncio.sleep(0.01)
+    assert await n1.exists(f"{n1.directory}/survived")
+
+
+def test_a_daemon_can_print_after_its_command_has_ended(tmp_path: Path) -> None:
+    on_cluster(has_a_daemon_that_prints, tmp_path, machines=1)
+
+
+async def has_children_in_other_groups(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    child = "trap ': > ~/woken' HUP; sleep 600 & echo ready; wait"
+    for _ in range(40):
+        script = 'set -m; for _ in {1..20}; do sleep 600 & done; sh -c "$0" & wait'
+        ready = Lines()
+        await n1.start("server", ["bash", "-c", script, child], on_line=ready)
+        await ready.wait_for(b"ready")
+        await n1.kill()
+    assert not await n1.exists(f"{n1.directory}/woken")
+
+
+def test_no_signal_handler_runs_during_a_kill(tmp_path: Path) -> None:
+    on_cluster(has_children_in_other_groups, tmp_path, machines=1)
 
 
 async def starts_while_paused(cluster: LocalCluster) -> None:

@@ -13,7 +13,7 @@ import shlex
 import signal
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -245,6 +245,11 @@ class OutputPipe:
         while not self.closed.is_set() and self._read():
             pass
 
+    def discard(self) -> None:
+        """Ignore all further output. The pipe stays open while it has writers, so that they get no SIGPIPE."""
+        self._on_data = lambda _: None
+        self.drain()
+
     def close(self) -> None:
         """Stop reading. Idempotent."""
         if not self.closed.is_set():
@@ -295,10 +300,11 @@ async def run_command(
 
     If the command starts a daemon, this does not wait for the daemon and discards its later output. Raises
     NodeError if the command cannot start, if the machine loses power, or if `timeout_s` expires. A timeout kills
-    the command's process group.
+    the command and its children.
     """
     stdout, stderr = bytearray(), bytearray()
-    with closing(OutputPipe(stdout.extend)) as out, closing(OutputPipe(stderr.extend)) as err:
+    out, err = OutputPipe(stdout.extend), OutputPipe(stderr.extend)
+    try:
         child = await spawn(boot, argv, env, stdin, (out, err), supervised=False)
         try:
             finished, _ = await asyncio.wait([child.status], timeout=timeout_s)
@@ -308,6 +314,9 @@ async def run_command(
                     await boot.signal(-child.pid, signal.SIGKILL)
         out.drain()
         err.drain()
+    finally:
+        out.discard()
+        err.discard()
     if not finished:
         detail = f"; its last output: {line}" if (line := last_line(bytes(stderr))) else ""
         raise NodeError(f"{boot.name}: {_shorten(argv)} took more than {timeout_s:g} s{detail}")

@@ -38,14 +38,12 @@ def is_system_process(pid: int, init: int) -> bool:
     try:
         if os.getsid(pid) != os.getsid(init):
             return True
-        if os.access(f"/proc/{os.getpgid(pid)}", os.F_OK):
+        if os.getpgid(pid) == os.getpgid(init) or _command_of(pid, init):
             return False
         # The children of a cancelled command are not daemons, although a flush may delay their exit.
-        with open(f"/proc/{pid}/status", "rb") as status:  # noqa: PTH123
-            pending = int(status.read().partition(b"\nShdPnd:")[2].split()[0], 16)
+        return not int(_status(pid, b"ShdPnd"), 16) & 1 << (signal.SIGKILL - 1)
     except (ProcessLookupError, FileNotFoundError):
         return False
-    return not pending & 1 << (signal.SIGKILL - 1)
 
 
 class Init:
@@ -106,9 +104,9 @@ class Init:
                 stdout=fds[1],
                 stderr=fds[2],
                 start_new_session=supervised,
-                process_group=None if supervised else 0,
+                preexec_fn=None if supervised else _become_command,  # noqa: PLW1509 - there are no threads
             )
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, subprocess.SubprocessError) as error:
             self.send(id=identity, error=str(error))
             return
         child.returncode = 0  # this prevents Popen from collecting the exit status before `_reap` does
@@ -122,21 +120,71 @@ class Init:
                     self.send(id=identity, exit=os.waitstatus_to_exitcode(ended[1]))
 
 
+def _become_command() -> None:
+    """Mark this process as a command, and give it its own process group.
+
+    The mark is the flag SCHED_RESET_ON_FORK, because other processes can read it, it survives exec, and children
+    do not inherit it. Without a mark, an orphan that leads a process group would look the same as a command.
+    """
+    os.sched_setscheduler(0, os.sched_getscheduler(0) | os.SCHED_RESET_ON_FORK, os.sched_getparam(0))
+    os.setpgid(0, 0)
+
+
+def _command_of(pid: int, init: int) -> int | None:
+    """Return the running command whose process group contains this process or one of its ancestors."""
+    for each in _lineage(pid, init):
+        with suppress(ProcessLookupError):
+            if os.sched_getscheduler(group := os.getpgid(each)) & os.SCHED_RESET_ON_FORK:
+                return group
+    return None
+
+
+def _lineage(pid: int, init: int) -> list[int]:
+    """Return a process and its ancestors below `init`."""
+    found = []
+    with suppress(ProcessLookupError, FileNotFoundError):
+        while pid not in (0, init):
+            found.append(pid)
+            pid = int(_status(pid, b"PPid"))
+    return found
+
+
+def _status(pid: int, field: bytes) -> bytes:
+    with open(f"/proc/{pid}/status", "rb") as status:  # noqa: PTH123
+        return status.read().partition(b"\n%b:" % field)[2].split()[0]
+
+
+def _groups() -> dict[int, list[int]]:
+    """Return the members of each process group, with the groups of children before those of their parents.
+
+    If a parent were killed first, the kernel would wake its stopped children with SIGHUP and SIGCONT.
+    """
+    groups: dict[int, list[int]] = {}
+    pids = map(int, filter(str.isdecimal, os.listdir("/proc")))  # noqa: PTH208
+    for pid in sorted(pids, key=lambda each: len(_lineage(each, 1))):
+        with suppress(ProcessLookupError):
+            if group := os.getpgid(pid):  # the group of PID 1 appears as 0
+                groups.setdefault(group, []).append(pid)
+    return dict(reversed(groups.items()))
+
+
 def _signal(to: int, number: int) -> None:
-    if to != SYSTEM:
+    """Send a signal. It goes to whole groups where possible, to include children that are being forked."""
+    signals = {}
+    if to == SYSTEM:
+        if number in (signal.SIGKILL, signal.SIGSTOP):
+            _signal(-1, signal.SIGSTOP)  # this is atomic, so no process can react to what happens to another
+        for group, members in _groups().items():
+            signals[-group] = number if any(is_system_process(pid, 1) for pid in members) else signal.SIGCONT
+    else:
+        # A command's children may have groups of their own, as timeout(1) does.
+        for group, (pid, *_) in _groups().items() if to < -1 else ():
+            if _command_of(pid, 1) == -to and not is_system_process(pid, 1):
+                signals[-group] = number
+        signals[to] = number
+    for target, chosen in signals.items():
         with suppress(ProcessLookupError):
-            os.kill(to, number)
-        return
-    if number in (signal.SIGKILL, signal.SIGSTOP):
-        _signal(-1, signal.SIGSTOP)  # this is atomic, so no process can react to what happens to another
-    signals: dict[int, int] = {}
-    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):  # noqa: PTH208
-        with suppress(ProcessLookupError):
-            # Signal whole groups, to include children that are being forked. The group of PID 1 appears as 0.
-            if (group := os.getpgid(pid)) and signals.get(group) != number:
-                signals[group] = number if is_system_process(pid, 1) else signal.SIGCONT
-    for group, chosen in signals.items():
-        _signal(-group, chosen)
+            os.kill(target, chosen)
 
 
 def main(control_fd: int, hostname: str = "") -> None:

@@ -8,9 +8,9 @@ _LOOP = "while echo > ~/beat; ! rm ~/finish; do sleep 0.01; done"
 
 
 async def begin_command(machine: Machine) -> asyncio.Task[CommandResult]:
-    """Start a command whose child keeps writing to a file. Both hold a lock and match `serverctl`."""
+    """Start a command that holds a lock and matches `serverctl`. A child in another group writes to a file."""
     await machine.run(["rm", "-f", beat := f"{machine.directory}/beat"])
-    argv = ["flock", f"{machine.directory}/lock", "sh", "-c", _LOOP, "serverctl"]
+    argv = ["flock", f"{machine.directory}/lock", "timeout", "200", "sh", "-c", _LOOP, "serverctl"]
     command = asyncio.create_task(machine.run(argv, timeout_s=100))
     while not await machine.exists(beat):
         await asyncio.sleep(0.01)

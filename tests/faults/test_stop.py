@@ -16,7 +16,7 @@ from harness.run.fault_coordinator import FaultCoordinator
 from nodes.agent.linux.processes import Supervisor
 from nodes.backends.local import LocalCluster
 from tests.support.backends.commands import a_cancelled_command_ends, begin_command, finish_command
-from tests.support.backends.local_cluster import Lines, on_cluster
+from tests.support.backends.local_cluster import Lines, on_cluster, until
 
 pytestmark = pytest.mark.needs("machines")
 
@@ -196,9 +196,7 @@ async def has_a_daemon_that_prints(cluster: LocalCluster) -> None:
     n1 = cluster.machines["n1"]
     await n1.run(["sh", "-c", "mkfifo ~/go; (cat ~/go && echo late >&2 && touch ~/survived) &"])
     await n1.run(["sh", "-c", "echo late > ~/go"])
-    while await n1.alive():
-        await asyncio.sleep(0.01)
-    assert await n1.exists(f"{n1.directory}/survived")
+    await until(lambda: n1.exists(f"{n1.directory}/survived"), "the daemon to finish printing")
 
 
 def test_a_daemon_can_print_after_its_command_has_ended(tmp_path: Path) -> None:

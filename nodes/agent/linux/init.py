@@ -177,11 +177,11 @@ def _signal(to: int, number: int) -> None:
         for group, members in _groups().items():
             signals[-group] = number if any(is_system_process(pid, 1) for pid in members) else signal.SIGCONT
     else:
+        signals[to] = number
         # A command's children may have groups of their own, as timeout(1) does.
         for group, (pid, *_) in _groups().items() if to < -1 else ():
             if _command_of(pid, 1) == -to and not is_system_process(pid, 1):
                 signals[-group] = number
-        signals[to] = number
     for target, chosen in signals.items():
         with suppress(ProcessLookupError):
             os.kill(target, chosen)

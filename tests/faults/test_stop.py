@@ -1,6 +1,7 @@
-"""The fault `stop`, and which processes the process faults treat as the server. The processes are real."""
+"""The fault `stop`, and which processes the process faults treat as the server."""
 
 import asyncio
+import signal
 from pathlib import Path
 from unittest import mock
 
@@ -13,6 +14,7 @@ from faults.power import PowerCut
 from faults.process import Kill, Pause, Stop
 from harness.api import Effect, Injection, Machine, Point, System, UnexpectedExit
 from harness.run.fault_coordinator import FaultCoordinator
+from nodes.agent.linux import init
 from nodes.agent.linux.processes import Supervisor
 from nodes.backends.local import LocalCluster
 from tests.support.backends.commands import a_cancelled_command_ends, begin_command, finish_command
@@ -232,3 +234,14 @@ async def starts_while_paused(cluster: LocalCluster) -> None:
 
 def test_a_process_starts_only_after_a_pause_has_ended(tmp_path: Path) -> None:
     on_cluster(starts_while_paused, tmp_path, machines=1)
+
+
+def test_a_cancelled_command_is_killed_before_its_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process table is fake, because real processes would show the wrong order only by chance."""
+    command, child, other = 10, 11, 20
+    monkeypatch.setattr(init, "_groups", lambda: {pid: [pid] for pid in (child, other, command)})
+    monkeypatch.setattr(init, "_command_of", {command: command, child: command, other: other}.get)
+    monkeypatch.setattr(init, "is_system_process", lambda *_: False)
+    with mock.patch("os.kill") as kill:
+        init._signal(-command, signal.SIGKILL)
+    assert kill.call_args_list == [mock.call(-command, signal.SIGKILL), mock.call(-child, signal.SIGKILL)]

@@ -177,7 +177,7 @@ def _signal(to: int, number: int) -> None:
         for group, members in _groups().items():
             signals[-group] = number if any(is_system_process(pid, 1) for pid in members) else signal.SIGCONT
     else:
-        signals[to] = number
+        signals[to] = number  # this goes first, so that a script cannot continue after its child is killed
         # A command's children may have groups of their own, as timeout(1) does.
         for group, (pid, *_) in _groups().items() if to < -1 else ():
             if _command_of(pid, 1) == -to and not is_system_process(pid, 1):

@@ -242,6 +242,8 @@ def test_the_selftest_table_lists_found_missed_and_skipped_bugs(tmp_path: Path) 
         "The result for the canary was *passed* in 6 of 6 runs.",
         "The result for the correct store was *passed* in 5 of 5 runs.",
     ]
+    flaky = replace(result.test_cases[-1], state=TestCaseState.FLAKY, alike=1)
+    assert "*passed*, with a retry in 1 of 5 runs" in planted_bugs.table(replace(result, test_cases=(flaky,)))
 
 
 def test_the_selftest_table_replaces_only_its_own_section_of_a_page() -> None:

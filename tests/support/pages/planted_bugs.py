@@ -56,7 +56,8 @@ def _summary(result: SelfTest) -> Iterator[str]:
     titles = {CANARY: "the canary", CORRECT: "the correct store"}
     for test_case in (each for each in result.test_cases if each.name in titles):
         runs = f"{test_case.alike} of {plural(test_case.runs, 'run')}"
-        yield f"The result for {titles[test_case.name]} was *{test_case.state.outcome}* in {runs}."
+        detail = f", with a retry in {runs}" if test_case.state is TestCaseState.FLAKY else f" in {runs}"
+        yield f"The result for {titles[test_case.name]} was *{test_case.state.verdict}*{detail}."
 
 
 if __name__ == "__main__":

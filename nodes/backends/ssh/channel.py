@@ -14,7 +14,6 @@ import json
 import os
 import queue
 import secrets
-import select
 import shlex
 import threading
 import time
@@ -50,6 +49,7 @@ _SUDO_PROMPT = b"acked%sudo-password:"
 """sudo's argument has `%%` for the `%`, so a shell that echoes the command does not print the prompt."""
 _START_S = 60.0
 """How long the login shell, sudo and Python may take on a slow host."""
+_POLL_S = 0.005
 _READ_BYTES = 1 << 18
 _KEPT_BYTES = 1 << 16
 _BROKEN = (OSError, EOFError, paramiko.SSHException)
@@ -204,17 +204,23 @@ class _Handshake:
             self._password_sent, self._err = True, b""
 
     def _read(self) -> None:
-        if (remaining_s := self._deadline - time.monotonic()) <= 0:
+        """Read some output, or wait briefly if there is none.
+
+        This polls because `select` would call `Channel.fileno`. paramiko would then update a pipe on every read,
+        without a lock, and the threads that later read standard output and standard error could deadlock.
+        """
+        if time.monotonic() >= self._deadline:
             detail = f"; its last output: {line}" if (line := last_line(self._err)) else ""
             raise NodeError(f"the agent did not start within {_START_S:g} s{detail}")
-        if not select.select([self._channel], [], [], remaining_s)[0]:
-            return
+        ended = self._channel.eof_received or self._channel.closed  # checked first, so no output is missed
         if self._channel.recv_stderr_ready():
             self._err = self._err[-_KEPT_BYTES:] + self._channel.recv_stderr(_READ_BYTES)
         elif self._channel.recv_ready():
             self._out = (self._out + self._packets.feed(self._channel.recv(_READ_BYTES)))[-_KEPT_BYTES:]
-        else:
+        elif ended:
             raise NodeError(self._explain_exit(self._channel.recv_exit_status()))
+        else:
+            time.sleep(_POLL_S)
 
     def _explain_exit(self, status: int) -> str:
         line = last_line(self._err)

@@ -159,10 +159,13 @@ async def noisy_login(local: LocalCluster) -> None:
     async with up(lab, lab.hosts(user=USER, sudo=True)) as cluster:
         n1, lines = cluster.machines["n1"], Lines()
         connection = n1.channel._connection
+        assert connection is not None
         await n1.start("count", ["sh", "-c", COUNT], on_line=lines)
         await lines.wait_for(b"100")
         assert (await n1.run(["head", "-c", "500000", "/dev/zero"])).stdout == bytes(500_000)
-        assert n1.channel._connection is connection
+        assert n1.channel._connection is connection, connection.why_ended
+        # The deadlock that `_Handshake._read` describes is rare, so check for its precondition too.
+        assert connection.transport._channel._pipe is None
 
 
 def test_output_of_login_scripts_and_their_background_jobs_is_ignored(tmp_path: Path) -> None:

@@ -60,7 +60,7 @@ def test_machines_without_crash_points_get_crashes_without_them() -> None:
     assert steps and not any(step.options for step in steps)
 
 
-def test_a_real_search_for_a_planted_bug_starts_in_simulation() -> None:
-    search = new_search(replace(LOCAL, settings={"bug": "ack-before-local-flush"}), first=1, limit=None)
-    wanted = search.next()
-    assert wanted is not None and wanted.scenario.backend == "sim"
+def test_a_real_search_for_a_planted_bug_starts_with_the_scenarios_of_the_simulated_search() -> None:
+    simulated = FuzzTarget(settings={"bug": "ack-before-local-flush"})
+    search = new_search(replace(simulated, backend="local"), first=1, limit=None)
+    assert [search.next().scenario for _ in range(5)] == draw_scenarios(simulated, 5)

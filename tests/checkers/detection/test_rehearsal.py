@@ -5,11 +5,10 @@ from collections import Counter
 from msgspec.structs import replace
 
 from harness.batch.suite import PlannedRun, Purpose
-from harness.scenario.generated.scenarios import FuzzTarget
+from harness.scenario.generated.scenarios import RATE, FuzzTarget
 from tests.support.campaigns import rehearsal
 from tests.support.campaigns.rehearsal import (
     AHEAD,
-    RATE,
     REAL_RUNS,
     RECOVERY_S,
     REPEATS,

@@ -46,10 +46,6 @@ REAL_CANARY_SEEDS: Final = 12
 REAL_SHARE: Final = 0.9
 """The share of the bugs that Acked must find with real processes, where a seed does not determine the run."""
 
-SPAN_S: Final = 4.0
-LAST_S: Final = 1.2
-"""In a real run the clients work for `SPAN_S`, and no fault begins in the last `LAST_S`."""
-
 RATE: Final = 300.0
 """Operations per second in a real run. At a high rate, more operations meet a fault."""
 
@@ -343,11 +339,11 @@ def missing_fault(bug: Bug, fuzz_target: FuzzTarget) -> str | None:
 
 
 def new_search(fuzz_target: FuzzTarget, *, first: int, limit: int | None) -> Iterator[PlannedRun] | Rehearsal:
-    """Return the search of one test case. Real machines get short runs, and rehearsals of the bugs."""
+    """Return the search of one test case. For real machines, simulation selects the scenarios of a bug."""
     if assembly.is_simulator(fuzz_target.backend):
         return plan_runs(fuzz_target, first=first, limit=limit)
     faults = tuple(name for name in fuzz_target.faults if name in fault_steps.possible(fuzz_target.lacking))
-    fuzz_target = replace(fuzz_target, faults=faults, span_s=SPAN_S, last_s=LAST_S, rate=RATE)
+    fuzz_target = replace(fuzz_target, faults=faults, rate=RATE)
     rehearsed = BUG in fuzz_target.settings and assembly.can_simulate(fuzz_target.system)
     return (Rehearsal if rehearsed else plan_runs)(fuzz_target, first=first, limit=limit)
 

@@ -21,7 +21,7 @@ from harness.batch.suite import PlannedRun, Purpose, RecordingPolicy
 from harness.fuzz.search import plan_runs
 from harness.randomness import derive
 from harness.scenario import scenario
-from harness.scenario.generated.scenarios import FuzzTarget
+from harness.scenario.generated.scenarios import RATE, FuzzTarget
 from harness.verdict import Verdict
 
 REPEATS: Final = 4
@@ -38,9 +38,6 @@ UNREHEARSED: Final = 40
 
 AHEAD: Final = 4
 """Only this many scenarios, the best ones, wait for a real run."""
-
-RATE: Final = 60.0
-"""Operations per second in simulation, where each operation costs processor time."""
 
 RECOVERY_S: Final = 10.0
 """How long a real run waits for a system that may not recover."""

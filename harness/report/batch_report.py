@@ -53,6 +53,6 @@ def render(result: BatchResult, info: RunInfo | None, with_pages: Collection[str
         info=info,
         addresses=addresses,
         directories={run.name: run.directory for run in examples},
-        states={each.name: each.state for each in result.test_cases},
+        states={case.name: case.state for case in result.test_cases},
         commands=commands,
     )

@@ -32,10 +32,11 @@ def _losses(result: BatchResult, directory: Path) -> Iterator[Section]:
         yield Section(ANSWER, result.answer.sentences if result.answer else ())
         return
     yield configuration(config)
-    for each in config.explanations:
-        lines = (f"{label:<7} {text}" for label, text in reasons(each))
+    for answer in config.explanations:
+        lines = (f"{label:<7} {text}" for label, text in reasons(answer))
         yield Section(
-            f"{each.what[0].upper()}{each.what[1:]} ({each.fault_scenario}): {each.outcome}", tuple(lines)
+            f"{answer.what[0].upper()}{answer.what[1:]} ({answer.fault_scenario}): {answer.outcome}",
+            tuple(lines),
         )
     yield from fix(result, directory)
     yield Section("Not tested", config.not_tested)
@@ -67,7 +68,7 @@ def setup(config: ConfigAnswer) -> str:
 
 def warnings(result: BatchResult) -> Section:
     """Return the warnings of the runs, except for those in `caveats`."""
-    return Section("Warnings", tuple(each for each in result.warnings if not each.endswith(caveats(result))))
+    return Section("Warnings", tuple(text for text in result.warnings if not text.endswith(caveats(result))))
 
 
 def caveats(result: BatchResult) -> tuple[str, ...]:
@@ -78,7 +79,7 @@ def caveats(result: BatchResult) -> tuple[str, ...]:
 def reasons(explanation: Explanation) -> Iterator[tuple[str, str]]:
     """Yield (label, text) lines that explain a loss. Causes that are fixed by the same change are grouped."""
     for change in dict.fromkeys(cause.change for cause in explanation.causes):
-        for cause in (each for each in explanation.causes if each.change == change):
+        for cause in (cause for cause in explanation.causes if cause.change == change):
             yield "why", ": ".join(filter(None, (cause.setting, cause.effect)))
             yield from [("log", cause.log)] if cause.log else ()
         yield "fix", change or "no setting prevents this"
@@ -96,9 +97,11 @@ def sections(result: BatchResult, directory: Path) -> Iterator[Section]:
     yield from _losses(result, directory)
     yield overview.waits(result)
     yield overview.inapplicable(result)
-    for each in result.findings:
-        if not _is_explained(each, result.configuration):
-            yield Section(f"Finding {each.key}", tuple(_finding(each, directory, Path(result.directory))))
+    for finding in result.findings:
+        if not _is_explained(finding, result.configuration):
+            yield Section(
+                f"Finding {finding.key}", tuple(_finding(finding, directory, Path(result.directory)))
+            )
     yield Section(GAPS, result.gaps)
     unchecked = (_test_cases_alike(group, directory) for group in overview.needing_attention(result))
     yield Section("Test cases that did not pass cleanly", tuple(unchecked))
@@ -171,7 +174,7 @@ def rerun_command(path: Path) -> str:
 
 def _is_explained(finding: BatchFinding, config: ConfigAnswer | None) -> bool:
     explanations = config.explanations if config else ()
-    explained = {each.test_case for each in explanations if finding.lost or not each.lost}
+    explained = {answer.test_case for answer in explanations if finding.lost or not answer.lost}
     return explained.issuperset(finding.test_cases) and not (finding.shortest and finding.shortest.complete)
 
 
@@ -193,16 +196,16 @@ def _test_cases_alike(test_cases: Sequence[TestCaseResult], directory: Path) -> 
     text = ". ".join(filter(None, (test_case.headline, test_case.why)))
     if run and run.first_attempt:
         text = ("" if run.flaky else f"{text.rstrip('.')}. ") + summary_text.first_attempt(run.first_attempt)
-    kept = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
+    path = f" ({directory / run.directory})" if run and run.directory and not run.skipped else ""
     return (
-        f"{overview.first_names([each.name for each in test_cases])}: {test_case.state.outcome}: {text}{kept}"
+        f"{overview.first_names([case.name for case in test_cases])}: {test_case.state.outcome}: {text}{path}"
     )
 
 
 def _confidence(result: BatchResult) -> Iterator[str]:
     shared = overview.shared_weaknesses(result.confidence)
     for name, estimate in result.confidence.items():
-        own = (each for each in estimate.weaknesses if each not in shared)
+        own = (weakness for weakness in estimate.weaknesses if weakness not in shared)
         yield " ".join((f"{name}: {estimate.sentence or estimate.tally}.", *own))
     if shared:
         yield " ".join(("For all estimates:", *shared))
@@ -233,39 +236,39 @@ def section(probes: Sequence[ProbeAnswer]) -> Section:
     """Return the section on the probes: a table of their measurements, followed by conclusions and notes."""
     rows: list[tuple[str, ...]] = []
     for probe in probes:
-        for index, each in enumerate(probe.measurement.copies):
-            measured = each.behaviour + f" ({each.evidence})" * (each.measured is not None)
-            rows.append(("" if index else probe.title, each.copy, each.guarantee, measured))
+        for index, copy in enumerate(probe.measurement.copies):
+            measured = copy.behaviour + f" ({copy.evidence})" * (copy.measured is not None)
+            rows.append(("" if index else probe.title, copy.copy, copy.guarantee, measured))
     lines = (*conclusions(probes), *notes(probes))
     return Section(TITLE, lines, ("mode", "copy", "guaranteed", "measured"), tuple(rows))
 
 
 def conclusions(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Yield each probe's conclusion and, if measured, how long the primary blocked without its replicas."""
-    usual = [each for each in probes if probes[1:] and _is_as_guaranteed(each)]
+    usual = [probe for probe in probes if probes[1:] and _is_as_guaranteed(probe)]
     if usual:
-        yield f"Measured as guaranteed: {', '.join(each.title for each in usual)}."
-    for each in probes:
-        who = f"In {each.title}, this server" if probes[1:] else "This server"
-        if each not in usual:
-            yield f"{who} {each.measurement.conclusion}."
-        if each.without_replicas:
-            yield f"{each.title}: " * bool(probes[1:]) + each.without_replicas
+        yield f"Measured as guaranteed: {', '.join(probe.title for probe in usual)}."
+    for probe in probes:
+        who = f"In {probe.title}, this server" if probes[1:] else "This server"
+        if probe not in usual:
+            yield f"{who} {probe.measurement.conclusion}."
+        if probe.without_replicas:
+            yield f"{probe.title}: " * bool(probes[1:]) + probe.without_replicas
 
 
 def unmeasured(probes: Sequence[ProbeAnswer]) -> Iterable[str]:
     """Return each reason why a copy was not measured."""
-    copies = [each for probe in probes for each in probe.measurement.copies]
-    return dict.fromkeys(f"Not measured: {each.evidence}." for each in copies if each.measured is None)
+    copies = [copy for probe in probes for copy in probe.measurement.copies]
+    return dict.fromkeys(f"Not measured: {copy.evidence}." for copy in copies if copy.measured is None)
 
 
 def notes(probes: Sequence[ProbeAnswer]) -> Iterator[str]:
     """Yield the limitations of the measurements, without duplicates."""
     yield from unmeasured(probes)
-    yield from dict.fromkeys(f"{each.rstrip('.')}." for probe in probes for each in probe.measurement.caveats)
-    yield from [_MORE] if any(each.measurement.exceeds for each in probes) else ()
+    yield from dict.fromkeys(f"{text.rstrip('.')}." for probe in probes for text in probe.measurement.caveats)
+    yield from [_MORE] if any(probe.measurement.exceeds for probe in probes) else ()
     yield _LIMIT
 
 
 def _is_as_guaranteed(probe: ProbeAnswer) -> bool:
-    return all(each.measured == each.guaranteed for each in probe.measurement.copies)
+    return all(copy.measured == copy.guaranteed for copy in probe.measurement.copies)

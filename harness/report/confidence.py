@@ -81,13 +81,13 @@ def _of_mode(runs: Sequence[RunSummary]) -> Confidence:
     if not any(run.fault for run in runs):
         return from_runs(runs)
     examples = [run for run in runs if run.fault is None and run.verdict is Verdict.PASSED]
-    found = from_runs(run for run in runs if run not in examples)
+    estimate = from_runs(run for run in runs if run not in examples)
     if losing := [run.name for run in examples if run.lost]:
         note = (
             f"The count leaves out the example scenarios, which had permitted losses in {', '.join(losing)}."
         )
-        return replace(found, weaknesses=(*found.weaknesses, note))
-    return found
+        return replace(estimate, weaknesses=(*estimate.weaknesses, note))
+    return estimate
 
 
 def _has_verdict(run: RunSummary) -> bool:

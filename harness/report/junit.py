@@ -72,7 +72,7 @@ def _case(classname: str, name: str, seconds: float, outcome: ET.Element) -> ET.
 
 
 def _document(suites: Mapping[str, Sequence[ET.Element]]) -> bytes:
-    root = _element("testsuites", **_totals([each for cases in suites.values() for each in cases]))
+    root = _element("testsuites", **_totals([case for cases in suites.values() for case in cases]))
     for name, cases in suites.items():
         if cases:
             root.append(suite := _element("testsuite", name=name, **_totals(cases)))
@@ -101,8 +101,8 @@ def _totals(cases: Sequence[ET.Element]) -> dict[str, str]:
     tags = {"failures": "failure", "errors": "error", "skipped": "skipped"}
     return {
         "tests": str(len(cases)),
-        **{name: str(sum(each.find(tag) is not None for each in cases)) for name, tag in tags.items()},
-        "time": f"{sum(float(each.attrib['time']) for each in cases):.3f}",
+        **{name: str(sum(case.find(tag) is not None for case in cases)) for name, tag in tags.items()},
+        "time": f"{sum(float(case.attrib['time']) for case in cases):.3f}",
     }
 
 

@@ -36,12 +36,12 @@ def text(value: object) -> str:
     return _ACTIVE.sub(_inert, plain if len(plain) <= LONGEST_TEXT else f"{plain[:LONGEST_TEXT]}…")
 
 
-def _inert(found: re.Match[str]) -> str:
-    if found["link"]:
-        return f"`{found[0]}`"
-    if found[0] in ".)" and not found.string[: found.start()].isdigit():  # no numbered list starts here
-        return found[0]
-    return "&#96;" if found["tick"] else f"\\{found[0]}"
+def _inert(match: re.Match[str]) -> str:
+    if match["link"]:
+        return f"`{match[0]}`"
+    if match[0] in ".)" and not match.string[: match.start()].isdigit():  # no numbered list starts here
+        return match[0]
+    return "&#96;" if match["tick"] else f"\\{match[0]}"
 
 
 def table(columns: Sequence[str], rows: Iterable[Iterable[object]]) -> str:
@@ -75,8 +75,8 @@ def of_run(run: RunSummary) -> bytes:
     system = f"{run.system} {run.version}".strip()
     about = " · ".join(filter(None, (run.name, system, f"mode {run.mode}", run.backend, f"seed {run.seed}")))
     statistics = table(summary_text.STATISTICS, [summary_text.statistics(run)]) if run.checks else ""
-    found = confidence.from_runs([run])
-    estimate = "### Confidence", text(f"{found.sentence or found.tally}."), bullets(found.weaknesses)
+    bound = confidence.from_runs([run])
+    estimate = "### Confidence", text(f"{bound.sentence or bound.tally}."), bullets(bound.weaknesses)
     outages = bullets((*summary_text.outages(run.outages), *summary_text.preconditions(run)))
     remarks = bullets(filter(None, (*run.warnings, summary_text.saturation(run))))
     return document((*_causes(run, about), remarks, statistics, outages, *estimate, *_checks(run)))
@@ -85,12 +85,12 @@ def of_run(run: RunSummary) -> bytes:
 def of_batch(result: BatchResult) -> bytes:
     """Return the summary of a batch of runs. Paths in it start with the name of the batch's directory."""
     directory = Path(Path(result.directory).name)
-    sections = (each for each in batch_text.sections(result, directory) if each.lines or each.rows)
+    sections = (part for part in batch_text.sections(result, directory) if part.lines or part.rows)
     test_cases = batch_text.all_test_cases(result)
     return document(
         (
             title(result.verdict, result.headline),
-            bullets(f"Warning: {each}" for each in batch_text.caveats(result)),
+            bullets(f"Warning: {caveat}" for caveat in batch_text.caveats(result)),
             text(result.about),
             text(result.protocol),
             *(block for section in sections for block in _section(section)),

@@ -34,8 +34,8 @@ _WHAT_HAPPENED = {
 
 def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str:
     """Return a phrase such as "62 of 63 kept their guarantee". `what` is an optional noun, such as "run"."""
-    test_cases = [each for each in test_cases if each.state is not TestCaseState.INAPPLICABLE]
-    passed = sum(each.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for each in test_cases)
+    test_cases = [case for case in test_cases if case.state is not TestCaseState.INAPPLICABLE]
+    passed = sum(case.state in (TestCaseState.PASSING, TestCaseState.FLAKY) for case in test_cases)
     total = plural(len(test_cases), what) if what else len(test_cases)
     return f"{passed} of {total} kept {'its' if passed == 1 else 'their'} guarantee"
 
@@ -43,10 +43,10 @@ def describe_passes(test_cases: Sequence[TestCaseResult], what: str = "") -> str
 def describe_problems(test_cases: Sequence[TestCaseResult], what: str = "") -> Iterator[str]:
     """Yield a phrase such as "1 was inconclusive: sync-kill" for each outcome other than a clean pass."""
     groups: dict[str, list[str]] = {}
-    for each in sorted(test_cases, key=lambda each: (each.state.rank(), _only_unexpected(each))):
-        how = "failed an expectation" if _only_unexpected(each) else _WHAT_HAPPENED.get(each.state)
+    for case in sorted(test_cases, key=lambda case: (case.state.rank(), _only_unexpected(case))):
+        how = "failed an expectation" if _only_unexpected(case) else _WHAT_HAPPENED.get(case.state)
         if how:
-            groups.setdefault(how, []).append(each.name)
+            groups.setdefault(how, []).append(case.name)
     unnamed = {how for state, how in _WHAT_HAPPENED.items() if not state.counts}
     for how, names in groups.items():
         its, was = ("its", "was") if len(names) == 1 else ("their", "were")
@@ -68,7 +68,7 @@ def _only_unexpected(test_case: TestCaseResult) -> bool:
 
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
     """Return each test case's representative run, if it has one, renamed after the test case."""
-    return [replace(each.example, name=each.name) for each in test_cases if each.example]
+    return [replace(case.example, name=case.name) for case in test_cases if case.example]
 
 
 def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
@@ -85,10 +85,10 @@ def needing_attention(result: BatchResult) -> list[list[TestCaseResult]]:
 
 def inapplicable(result: BatchResult) -> Section:
     """Return the section that names every test case that does not apply, with its reason."""
-    found = {
-        each.name: each.headline for each in result.test_cases if each.state is TestCaseState.INAPPLICABLE
+    reasons = {
+        case.name: case.headline for case in result.test_cases if case.state is TestCaseState.INAPPLICABLE
     }
-    return Section("Not applicable", by_reason(found))
+    return Section("Not applicable", by_reason(reasons))
 
 
 def by_reason(reasons: Mapping[str, str]) -> tuple[str, ...]:
@@ -113,7 +113,7 @@ def waits(result: BatchResult) -> Section:
 def shared_weaknesses(by_mode: Mapping[str, Confidence]) -> list[str]:
     """Return the caveats that apply to the estimates of all modes, so that a report can list them only once."""
     lists = [estimate.weaknesses for estimate in by_mode.values()]
-    return [each for each in lists[0] if all(each in other for other in lists)] if len(lists) > 1 else []
+    return [item for item in lists[0] if all(item in other for other in lists)] if len(lists) > 1 else []
 
 
 def why(result: RunSummary) -> str:

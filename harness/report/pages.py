@@ -96,10 +96,12 @@ def _script_hash(script: str) -> str:
 
 
 def _findings_of(cause: RootCause, checks: Sequence[CheckResult]) -> Mapping[str, list[Finding]]:
-    grouped, found = set(cause.findings), {cause.checker: list[Finding]()}
+    grouped, by_checker = set(cause.findings), {cause.checker: list[Finding]()}
     for number, check in enumerate(checks):
-        found[check.checker] = [each for at, each in enumerate(check.findings) if (number, at) in grouped]
-    return {checker: findings for checker, findings in found.items() if findings}
+        by_checker[check.checker] = [
+            finding for at, finding in enumerate(check.findings) if (number, at) in grouped
+        ]
+    return {checker: findings for checker, findings in by_checker.items() if findings}
 
 
 def _without_cause(number: int, check: CheckResult, causes: Sequence[RootCause]) -> list[Finding]:

@@ -98,7 +98,7 @@ def commands(directory: Path, scenario: Scenario | None) -> Iterator[tuple[str, 
     # Suggest --times only for the backend that runs local processes.
     others = (Backend.new_event_loop, Backend.on_hosts, Backend.provision)
     if not (
-        backend is Backend or backend.no_shell or any(plugins.implements(backend, each) for each in others)
+        backend is Backend or backend.no_shell or any(plugins.implements(backend, hook) for hook in others)
     ):
         yield "Run it ten times, and count the violations", shlex.join((*again, "--times", "10"))
 

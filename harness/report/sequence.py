@@ -118,7 +118,7 @@ def _value(operation: Operation, *, blind: bool) -> str:
         read = [step for step, before in zip(value, asked, strict=True) if before[-1] is None]
         return "; ".join(" ".join((*map(str, step[:-1]), _short(step[-1]))) for step in read)
     if _is_key_list(asked) and isinstance(value, list | tuple) and len(asked) == len(value):
-        return "; ".join(f"{key} {_short(each)}" for key, each in zip(asked, value, strict=True))
+        return "; ".join(f"{key} {_short(item)}" for key, item in zip(asked, value, strict=True))
     return _short(value)
 
 
@@ -306,7 +306,7 @@ def _cited_operations(cause: RootCause) -> dict[int, str]:
 
 
 def _among(ascending: Sequence[range], number: int) -> bool:
-    after = bisect_right(ascending, number, key=lambda each: each.start)
+    after = bisect_right(ascending, number, key=lambda span: span.start)
     return after > 0 and number in ascending[after - 1]
 
 
@@ -315,15 +315,15 @@ def collapse_repeats(rows: Iterable[Row]) -> list[Row]:
     rows = list(rows)
     total = Counter((row.who, row.text) for row in rows if row.kind in ("routine", "major"))
     seen: Counter[tuple[str | None, str]] = Counter()
-    kept = []
+    collapsed = []
     for row in rows:
         what = (row.who, row.text)
         seen[what] += 1
         if total[what] <= MOST_REPEATS or seen[what] <= 2:
-            kept.append(row)
+            collapsed.append(row)
         elif seen[what] == total[what]:
-            kept.append(replace(row, text=f"{row.text}, {total[what]} times in all"))
-    return kept
+            collapsed.append(replace(row, text=f"{row.text}, {total[what]} times in all"))
+    return collapsed
 
 
 def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[Row | Gap, ...]:
@@ -348,9 +348,9 @@ def excerpt(rows: Sequence[Row], moments_ns: Iterable[int], most: int) -> tuple[
         nearest = min(_distance(explanation, index), 2 * _distance(faults, index) + 1)
         return index not in pinned, 1 if rows[index].kind == "read" else nearest
 
-    kept = set(sorted(range(len(rows)), key=far)[:most])
+    nearest = set(sorted(range(len(rows)), key=far)[:most])
     parts: list[Row | Gap] = []
-    for shown, indices in groupby(range(len(rows)), key=kept.__contains__):
+    for shown, indices in groupby(range(len(rows)), key=nearest.__contains__):
         if shown:
             parts.extend(rows[index] for index in indices)
         else:
@@ -384,22 +384,22 @@ def format_chart(chart: Chart, width: int = sys.maxsize) -> str:
 
 def rows(chart: Chart, width: int) -> Iterator[str]:
     """Yield the chart's lines. If the columns do not fit into `width`, prefix each line with its node instead."""
-    each = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
+    size = min(WIDTH, (width - _TIME) // len(chart.columns) - 1)
     words = (word for row in chart.rows if isinstance(row, Row) and row.who for word in row.text.split())
-    listed = each < WIDTH and each < max((_NARROWEST, *map(len, words)))
-    yield "   time s" + ("" if listed else "  " + _side_by_side(chart.columns, each))
+    listed = size < WIDTH and size < max((_NARROWEST, *map(len, words)))
+    yield "   time s" + ("" if listed else "  " + _side_by_side(chart.columns, size))
     for row in chart.rows:
         if isinstance(row, Gap):
             yield f"{'…':>9}  ({row.text})"
             continue
         time = f"{row.at_ns / 1e9:9.4f}  "
         if row.who is None:
-            yield time + f"─── {row.text} ".ljust((each + 1) * len(chart.columns), "─")
+            yield time + f"─── {row.text} ".ljust((size + 1) * len(chart.columns), "─")
         elif listed:
             yield f"{time}{row.who:<7}  {row.text}"
         else:
-            for part in textwrap.wrap(row.text, each, break_long_words=False, break_on_hyphens=False) or [""]:
-                yield time + _side_by_side([part if name == row.who else "│" for name in chart.columns], each)
+            for part in textwrap.wrap(row.text, size, break_long_words=False, break_on_hyphens=False) or [""]:
+                yield time + _side_by_side([part if name == row.who else "│" for name in chart.columns], size)
                 time = " " * _TIME
         yield from (f"{'':{_TIME}}▲ {mark}" for mark in row.marks)
 

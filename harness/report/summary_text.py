@@ -61,7 +61,7 @@ def lines(result: RunResult, *, short: bool = False) -> Iterator[str]:
         if result.saturation:
             yield f"  {saturation(result)}"
         yield from (f"  {line}" for line in outages(result.outages))
-        if not (short and all(each.met for each in result.preconditions)):
+        if not (short and all(fact.met for fact in result.preconditions)):
             yield from (f"  {line}" for line in preconditions(result))
         if missing := left_out(result):
             yield f"  warning: {missing}"
@@ -92,8 +92,9 @@ def finding(result: RunResult) -> Iterator[str]:
             yield f"  {'>' if step.decisive else ' '} {time}{step.text}"
         if cause.consequences:
             yield f"  Other effects of this cause: {'; '.join(cause.consequences)}."
-    for each in (each for check in result.checks for each in check.findings if each.verdict is Verdict.ERROR):
-        yield from (f"    {line}" for line in each.lines)
+    for finding in (finding for check in result.checks for finding in check.findings):
+        if finding.verdict is Verdict.ERROR:
+            yield from (f"    {line}" for line in finding.lines)
 
 
 def _check_lines(checks: Sequence[CheckResult]) -> Iterator[str]:
@@ -116,12 +117,12 @@ def first_attempt(first: FirstAttempt) -> str:
 
 def saturation(run: RunResult | RunSummary) -> str:
     """Return a note if the harness limited the operation rate, or "" if it did not."""
-    if (found := run.saturation) is None:
+    if (load := run.saturation) is None:
         return ""
-    who = "Acked" if found.cpu > 0.5 else "A busy host"
+    who = "Acked" if load.cpu > 0.5 else "A busy host"
     return (
-        f"{who}, not the system, limited the rate to {found.rate:,} operations/s for {found.seconds:.1f} s of "
-        f"{run.clients_s:.1f} s. While limited, the clients had a CPU {found.cpu:.0%} of the time. "
+        f"{who}, not the system, limited the rate to {load.rate:,} operations/s for {load.seconds:.1f} s of "
+        f"{run.clients_s:.1f} s. While limited, the clients had a CPU {load.cpu:.0%} of the time. "
         "The latencies include the wait for a CPU."
     )
 
@@ -172,7 +173,7 @@ def stop(run: RunSummary) -> str:
 
 def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
     """Yield a line for each precondition, which is something that must happen for the run to be conclusive."""
-    return (f"precondition {'met' if each.met else 'not met'}: {each.text}" for each in run.preconditions)
+    return (f"precondition {'met' if fact.met else 'not met'}: {fact.text}" for fact in run.preconditions)
 
 
 def left_out(run: RunResult | RunSummary) -> str:
@@ -199,15 +200,14 @@ def statistics(run: RunSummary) -> Iterator[str]:
     yield from map(milliseconds, (run.latency.p50, run.latency.p99))
 
 
-def outages(found: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Iterator[str]:
+def outages(periods: Sequence[Outage], most: int | None = MOST_OUTAGES) -> Iterator[str]:
     """Yield a line for each outage. Outages that never ended come first, followed by the longest."""
-    listed = sorted(found, key=lambda each: (each.ended, -each.seconds))[:most]
-    for each in listed:
-        length = (
-            f"of {seconds(each.seconds)}" if each.ended else f"without an end (over {seconds(each.seconds)})"
-        )
-        yield f"outage {length} from {each.from_ns / 1e9:.3f} s: {'; '.join(each.faults) or 'no fault was active'}"
-    if more := len(found) - len(listed):
+    listed = sorted(periods, key=lambda outage: (outage.ended, -outage.seconds))[:most]
+    for outage in listed:
+        duration, faults = seconds(outage.seconds), "; ".join(outage.faults) or "no fault was active"
+        length = f"of {duration}" if outage.ended else f"without an end (over {duration})"
+        yield f"outage {length} from {outage.from_ns / 1e9:.3f} s: {faults}"
+    if more := len(periods) - len(listed):
         yield f"and {plural(more, 'shorter outage')}"
 
 
@@ -223,7 +223,7 @@ def rpo(value: Rpo | None) -> str:
 def latency(value: Latency) -> str:
     """Return the percentiles that are known, or a dash."""
     known = (("p50", value.p50), ("p99", value.p99))
-    return ", ".join(f"{name} {milliseconds(each)}" for name, each in known if each is not None) or "-"
+    return ", ".join(f"{name} {milliseconds(time_s)}" for name, time_s in known if time_s is not None) or "-"
 
 
 def seconds(value: float | None) -> str:

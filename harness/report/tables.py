@@ -49,32 +49,32 @@ _COUNTED_AS = {
 def counts(result: BatchResult) -> dict[TestCaseState, str]:
     """Return a phrase such as "99 passed" for each state, the most severe first. Fuzzing counts seeds."""
     seeds = {TestCaseState.of(verdict): count for verdict, count in result.verdicts.items()}
-    return describe_counts(seeds or Counter(each.state for each in result.test_cases))
+    return describe_counts(seeds or Counter(case.state for case in result.test_cases))
 
 
-def describe_counts(found: Mapping[TestCaseState, int]) -> dict[TestCaseState, str]:
+def describe_counts(by_state: Mapping[TestCaseState, int]) -> dict[TestCaseState, str]:
     """Like `counts`, for states that have already been counted."""
     return {
-        each: f"{found[each]} {_COUNTED_AS.get(each, each.outcome)}"
-        for each in TestCaseState
-        if each in found
+        state: f"{by_state[state]} {_COUNTED_AS.get(state, state.outcome)}"
+        for state in TestCaseState
+        if state in by_state
     }
 
 
 def losses(test_cases: Sequence[TestCaseResult]) -> Table:
     """Return the number of lost writes for each scenario and mode. Only `acked verify` produces any rows."""
-    entries = {(each.row, each.column): _loss(each) for each in test_cases if each.row not in ("", PROBE)}
+    entries = {(case.row, case.column): _loss(case) for case in test_cases if case.row not in ("", PROBE)}
     return _table("Writes lost", entries)
 
 
 def waits_for(probes: Sequence[ProbeAnswer]) -> Table:
     """Return the copies for which each mode waits before it acknowledges a write."""
     entries = {
-        (str(each.copy), probe.title): _wait(each) for probe in probes for each in probe.measurement.copies
+        (str(copy.copy), probe.title): _wait(copy) for probe in probes for copy in probe.measurement.copies
     }
     table = _table("An acknowledgement waits for", entries)
-    copies = (each for probe in probes for each in probe.measurement.copies)
-    if not (samples := min((each.samples for each in copies if each.guaranteed and each.samples), default=0)):
+    copies = (copy for probe in probes for copy in probe.measurement.copies)
+    if not (samples := min((copy.samples for copy in copies if copy.guaranteed and copy.samples), default=0)):
         return table
     percent = detectable_percent(samples)
     note = f"At least {samples} stalls per guarantee (would detect a miss rate above {percent}%)"

@@ -61,13 +61,13 @@ class Timeline(Struct, frozen=True, kw_only=True):
     @property
     def looks(self) -> set[str]:
         """The CSS classes that occur in the lanes. The legend lists only these."""
-        return {look for _, each in self.entries for look in each.look.split()}
+        return {look for _, span in self.entries for look in span.look.split()}
 
     @property
     def entries(self) -> list[tuple[Track, TrackSpan]]:
         """The periods and instants of all lanes in the visible time range, each with its lane, sorted by time."""
-        found = [(track, each) for track in self.tracks for each in (*track.moments, *track.periods)]
-        inside = (entry for entry in found if entry[1].until_ns >= self.axis.start_ns)
+        entries = [(track, span) for track in self.tracks for span in (*track.moments, *track.periods)]
+        inside = (entry for entry in entries if entry[1].until_ns >= self.axis.start_ns)
         return sorted(inside, key=lambda entry: entry[1].from_ns)
 
 
@@ -135,10 +135,10 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
         named=np.concatenate((cited, _rows(history, (cause.operations for cause in causes)))),
         findings_ns=[
             *plotted.at_ns[cited].tolist(),
-            *(each.from_ns for row in explanation for each in row.moments),
+            *(moment.from_ns for row in explanation for moment in row.moments),
         ],
         faults_ns=[
-            at_ns for each in injections for at_ns in (each.from_ns, each.until_ns) if at_ns is not None
+            at_ns for span in injections for at_ns in (span.from_ns, span.until_ns) if at_ns is not None
         ],
     )
     first_slice_ns, slice_ns, counts = operations.count_operations(plotted, without=singles)
@@ -206,10 +206,10 @@ def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operatio
 
 def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
     """Return the indices in `history` of the operations with these ids."""
-    found = [each for ids in packed_ids for each in ranges(ids)]
+    id_ranges = [span for ids in packed_ids for span in ranges(ids)]
     ids = np.array([op.id for op in history], np.int64)
-    begun = np.searchsorted(sorted(each.start for each in found), ids, side="right")
-    ended = np.searchsorted(sorted(each.stop for each in found), ids, side="right")
+    begun = np.searchsorted(sorted(span.start for span in id_ranges), ids, side="right")
+    ended = np.searchsorted(sorted(span.stop for span in id_ranges), ids, side="right")
     return np.flatnonzero(begun > ended)
 
 
@@ -223,11 +223,11 @@ def samples(
     """
     logs = _Logs(holders)
     both: tuple[Sequence[events.NodeEvent | int], ...] = (reported, ticks_ns)
-    for each in merge(*both, key=lambda each: each if isinstance(each, int) else each.at_ns):
-        if isinstance(each, int):
-            yield from (logs.sample(each, node) for node in logs.states)
-        elif logs.apply(each):
-            yield logs.sample(each.at_ns, each.node)
+    for item in merge(*both, key=lambda item: item if isinstance(item, int) else item.at_ns):
+        if isinstance(item, int):
+            yield from (logs.sample(item, node) for node in logs.states)
+        elif logs.apply(item):
+            yield logs.sample(item.at_ns, item.node)
 
 
 class _Logs:

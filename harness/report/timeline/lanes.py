@@ -107,28 +107,28 @@ def of_node(node: str, facts: NodeFacts, injections: Sequence[Injection], end_ns
     """Return the lane of a node."""
     samples = [sample for sample in facts.samples if sample.node == node]
     reported = [event for event in facts.reported if event.node == node]
-    unexpected_exits = [each for each in facts.unexpected_exits if each.node == node]
+    unexpected_exits = [death for death in facts.unexpected_exits if death.node == node]
     roles = _periods([(sample.at_ns, *_role(sample)) for sample in samples], end_ns)
     lags = [(s.at_ns, BEHIND if (s.lag_s or 0) >= BEHIND_S else "", "behind") for s in samples]
     conditions = [*_fault_periods(node, facts.names, injections, end_ns), *_periods(lags, end_ns)]
     starts = [event.at_ns for event in reported if isinstance(event, events.Started)]
     if starts:
-        conditions += (TrackSpan(each.at_ns, each.at_ns, DOWN, "down (died)") for each in unexpected_exits)
-        conditions = [_until_restart(each, starts, end_ns) for each in conditions]
+        conditions += (TrackSpan(death.at_ns, death.at_ns, DOWN, "down (died)") for death in unexpected_exits)
+        conditions = [_until_restart(span, starts, end_ns) for span in conditions]
     truncations = list(_truncations(reported))
     rejoins = list(_rejoins(roles, facts.dropped_ns.get(node, ())))
     deletions = [*truncations, *rejoins]
     # A "deleted" label lasts until the node's state next changes. Ignore the change of epoch that follows every
     # deletion, because it would end the label at once.
     others = [role for role in roles if role.look != "tl-replica" or not _soon_after(role.from_ns, deletions)]
-    changes = sorted([*(each.from_ns for each in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
+    changes = sorted([*(span.from_ns for span in (*others, *conditions)), *(at_ns for at_ns, _ in deletions)])
     conditions += (
         TrackSpan(at_ns, _next(changes, at_ns, end_ns), DELETING, text) for at_ns, text in deletions
     )
     moments = [
         *_reported(reported),
         *(_moment(at_ns, f"{node} {text}", severe=True) for at_ns, text in rejoins),
-        *(_moment(each.at_ns, each.description, severe=True) for each in unexpected_exits),
+        *(_moment(death.at_ns, death.description, severe=True) for death in unexpected_exits),
     ]
     return Track(
         kind="node",
@@ -247,12 +247,12 @@ def _overlaid(periods: Sequence[TrackSpan], end_ns: int) -> list[TrackSpan]:
 def _state(active: Sequence[TrackSpan]) -> tuple[str, str]:
     """Return the CSS classes and the label that show the node's most severe condition and its role."""
     # A partition already explains why the node does not answer.
-    if any(each.look == CUT for each in active):
-        active = [each for each in active if each.label != "no answer"]
-    parts = [each for look in CONDITIONS for each in active if each.look == look][:1]
+    if any(span.look == CUT for span in active):
+        active = [span for span in active if span.label != "no answer"]
+    parts = [span for look in CONDITIONS for span in active if span.look == look][:1]
     if not (parts and parts[0].look == DOWN):
-        parts += (each for each in active if each.look not in CONDITIONS)
-    return " ".join(each.look for each in parts), safe_label(" · ".join(each.label for each in parts))
+        parts += (span for span in active if span.look not in CONDITIONS)
+    return " ".join(span.look for span in parts), safe_label(" · ".join(span.label for span in parts))
 
 
 MOST_TIMES = 4000
@@ -275,13 +275,13 @@ def lag_lines(
     times = times[:: -1 - len(times) // MOST_TIMES][::-1]
     highest: dict[str, dict[int, float]] = {node: {} for node in lanes}
     for sample in measured:
-        place, found = bisect_left(times, sample.at_ns), highest[sample.node]
-        found[place] = max(found.get(place, -1), -1 if sample.lag_s is None else sample.lag_s)
+        place, peaks = bisect_left(times, sample.at_ns), highest[sample.node]
+        peaks[place] = max(peaks.get(place, -1), -1 if sample.lag_s is None else sample.lag_s)
     lines = {}
-    for node, found in highest.items():
+    for node, peaks in highest.items():
         lag_s, line = -1.0, list[int | None]()
         for place in range(len(times)):
-            lag_s = found.get(place, lag_s)
+            lag_s = peaks.get(place, lag_s)
             line.append(round(lag_s * 1e4) * 100_000 if 0 <= lag_s < 1e9 else None)
         for period in lanes[node].periods:
             if period.look == DOWN:

@@ -134,7 +134,7 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
     the second-lowest bytes, and so on.
     """
     at_ns, took_ns, series = (
-        np.delete(each, without) for each in (plotted.at_ns, plotted.took_ns, plotted.series)
+        np.delete(column, without) for column in (plotted.at_ns, plotted.took_ns, plotted.series)
     )
     if not len(at_ns):
         return 0, 1, zlib.compress(b"")

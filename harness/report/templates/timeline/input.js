@@ -35,7 +35,7 @@ function listenToPointers(view) {
     if (!(drag.moved ||= Math.abs(x - drag.x) >= SLACK)) return;
     view.point(null);
     if (!drag.selects) return view.show(drag.at, drag.span * drag.spread / spread, shareOf(stage, x));
-    const [left, right] = [Math.min(x, drag.x), Math.max(x, drag.x)].map((each) => 100 * shareOf(stage, each));
+    const [left, right] = [Math.min(x, drag.x), Math.max(x, drag.x)].map((edge) => 100 * shareOf(stage, edge));
     selection.hidden = false;
     selection.style.cssText = `left:${left}%;width:${right - left}%`;
   });

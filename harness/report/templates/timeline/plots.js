@@ -30,7 +30,7 @@ class Plots {
       width: box.clientWidth, height: box.clientHeight, padding: [0, 0, 0, 0], hooks,
       axes: [{ show: false }, { show: false }], legend: { show: false }, cursor: { show: false }, select: { show: false },
       scales: { x: { time: false, auto: false, range: () => [this.view.from, this.view.until] }, y: { auto: false, ...scale } },
-      series: [{}, ...series.map((each) => ({ points: { show: false }, ...each }))],
+      series: [{}, ...series.map((options) => ({ points: { show: false }, ...options }))],
     }, [[], ...series.map(() => [])], box);
   }
 
@@ -75,7 +75,7 @@ class Plots {
     if (!data.lag) return;
     const { at } = data.lag, part = (values) => values.slice(Math.max(0, bisect(at, view.from) - 1), bisect(at, view.until) + 1);
     const lags = data.lag.lines.map((values, i) => part(values).map((lag) => view.hidden.has(`node-${i}`) ? null : lag));
-    const most = Math.max(data.leastLag, ...lags.map((each) => Math.max(...each))), top = this.scale("lag", 1.03 * most, 4, (ns) => view.clocks.duration(ns));
+    const most = Math.max(data.leastLag, ...lags.map((lag) => Math.max(...lag))), top = this.scale("lag", 1.03 * most, 4, (ns) => view.clocks.duration(ns));
     this.update(this.lag, [part(at), ...lags], -top / 50, top); // a line at zero stays whole
   }
 

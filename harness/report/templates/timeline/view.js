@@ -72,13 +72,13 @@ class View {
   // Returns the row of the operation whose point is nearest to a time and a height in the window, or -1.
   nearest(time, clientY) {
     const box = this.part("latency").getBoundingClientRect(), { at, series, level } = this.data.singles, pixel = this.span / this.width;
-    let found = -1, least = REACH;
+    let best = -1, least = REACH;
     for (let row = bisect(at, Math.max(this.from, time - REACH * pixel)); at[row] <= Math.min(this.until, time + REACH * pixel); row++) {
       const distance = Math.hypot((at[row] - time) / pixel, box.bottom - box.height * level[row] / this.data.levels - clientY);
       const favored = [LOST, VIOLATION].includes(series[row] % LAYERS.length) ? distance / 2 - 1 : distance;
-      if (favored < least && this.wanted[series[row]]) [found, least] = [row, favored];
+      if (favored < least && this.wanted[series[row]]) [best, least] = [row, favored];
     }
-    return found;
+    return best;
   }
 
   redraw() {
@@ -142,7 +142,7 @@ class View {
       });
       rows[index].replaceChildren(...made, ...labels);
     });
-    for (const box of this.root.querySelectorAll(".tl-shades")) box.replaceChildren(...shades.map((each) => each.cloneNode()));
+    for (const box of this.root.querySelectorAll(".tl-shades")) box.replaceChildren(...shades.map((shade) => shade.cloneNode()));
   }
 
   drawAxes() {

@@ -36,8 +36,8 @@ class Clocks {
   // Reads seconds of run time, or a line of a log that contains a time of day. Returns NaN for other text.
   parse(text) {
     const { unixMs, start } = this.data;
-    const [found, hours, minutes, seconds] = text.replace(/,(?=\d)/, ".").match(/(\d\d?):(\d\d):(\d\d(?:\.\d+)?)/) ?? [];
-    if (!found) return /^\s*[\d.]+\s*s?\s*$/.test(text) ? parseFloat(text) * 1e9 : NaN;
+    const [match, hours, minutes, seconds] = text.replace(/,(?=\d)/, ".").match(/(\d\d?):(\d\d):(\d\d(?:\.\d+)?)/) ?? [];
+    if (!match) return /^\s*[\d.]+\s*s?\s*$/.test(text) ? parseFloat(text) * 1e9 : NaN;
     if (unixMs === null) return NaN;
     const ms = Math.round(((hours * 60 + +minutes) * 60 + +seconds) * 1000) - (unixMs + this.offsetMs(start)) % DAY_MS;
     return (ms + DAY_MS) % DAY_MS * 1e6;
